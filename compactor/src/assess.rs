@@ -10,7 +10,7 @@ use cluster::{
     BlockEntry, BlockState, ControlCommand, ControlState, DeleteAssessment, HistoryChange, JobDelete,
     MemberRole, SelectorRetention, rendezvous,
 };
-use model::BlockId;
+use model::{BlockId, ErrorReason};
 use session::ClusterSession;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -160,7 +160,10 @@ async fn read_index<T: Send + 'static>(
     let meta = reader.meta();
     let reader = reader.clone();
     let done = tokio::task::spawn_blocking(move || work(&reader)).await.unwrap_or_else(|error| {
-        Err(BlockError::Task { object: meta.series_object.key.clone(), reason: error.to_string() })
+        Err(BlockError::Task {
+            object: meta.series_object.key.clone(),
+            reason: ErrorReason::from_cause(error),
+        })
     });
     done.map_err(|source| unreadable(meta.id, source))
 }

@@ -235,7 +235,7 @@ fn name_of(name: &'static str) -> http::HeaderName {
 /// Describes the error without the URL, which often holds a secret.
 fn without_url(error: &HttpClientError) -> String {
     match error {
-        HttpClientError::Request { reason, .. } => reason.clone(),
+        HttpClientError::Request { reason, .. } => reason.to_string(),
         HttpClientError::TooLong { limit, .. } => format!("the answer is longer than {limit} bytes"),
         HttpClientError::BadRequest(_) => "cannot build a request from this configuration".to_owned(),
         HttpClientError::File { .. } | HttpClientError::Connect(_) | HttpClientError::NoAwsRegion => {

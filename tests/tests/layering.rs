@@ -25,9 +25,10 @@ const GROUPS: [&str; 8] =
     ["base", "data", "coordination", "ingest", "query", "alerting", "integrations", "program"];
 
 /// A finer order of all crates, lowest first; a crate may import only crates of lower layers.
-const LAYERS: [&[&str]; 13] = [
+const LAYERS: [&[&str]; 14] = [
     &["route_table", "seeded_random"],
-    &["model", "service"],
+    &["model"],
+    &["service"],
     &["memory"],
     &[
         "proto",

@@ -3,6 +3,7 @@
 //! GET /t/<i>/metrics  text format 0.0.4 or OpenMetrics; each scrape moves the target's values one step
 //! GET /sd             http_sd JSON        GET /prometheus.yml[?interval=5s]  scrape config
 //! GET /stats          counters            POST anything   swallowed with 204 (a null remote-write sink)
+use crate::error::LoadError;
 use crate::measure::cpu_seconds;
 use crate::workload::{PER_POD, Pod, Workload, template};
 use clap::{Args, ValueEnum};
@@ -200,10 +201,11 @@ impl Server {
     }
 }
 
-pub(crate) async fn run(args: Farm) -> Result<bool, String> {
+pub(crate) async fn run(args: Farm) -> Result<bool, LoadError> {
     let targets = (0..args.targets).map(|n| Mutex::new(Target::new(&args, n))).collect();
-    let listener =
-        tokio::net::TcpListener::bind(&args.listen).await.map_err(|e| format!("{}: {e}", args.listen))?;
+    let listener = tokio::net::TcpListener::bind(&args.listen)
+        .await
+        .map_err(|e| LoadError::unusable(&args.listen, e))?;
     let zero = AtomicU64::default;
     let server = Arc::new(Server {
         args,
@@ -213,8 +215,8 @@ pub(crate) async fn run(args: Farm) -> Result<bool, String> {
         sink_requests: zero(),
         sink_bytes: zero(),
     });
-    let mut term = signal(SignalKind::terminate()).map_err(|e| e.to_string())?;
-    let mut int = signal(SignalKind::interrupt()).map_err(|e| e.to_string())?;
+    let mut term = signal(SignalKind::terminate())?;
+    let mut int = signal(SignalKind::interrupt())?;
     loop {
         tokio::select! {
             _ = term.recv() => break,

@@ -1,4 +1,5 @@
 //! `ingest`: remote-write 1.0 load with virtual time, ordered per series, and an ack journal.
+use crate::error::LoadError;
 use crate::measure::{cpu_seconds, quantile_ms};
 use crate::workload::{Pod, Workload};
 use clap::Args;
@@ -213,18 +214,18 @@ async fn worker(mut tx: Sender, barrier: Arc<Barrier>) -> Stats {
     tx.stats
 }
 
-pub(crate) async fn run(mut args: Ingest) -> Result<bool, String> {
+pub(crate) async fn run(mut args: Ingest) -> Result<bool, LoadError> {
     args.workload = args.workload.resolve();
     let w = args.workload.clone();
     let journal = match &args.journal {
         None => None,
         Some(path) => {
-            let mut f = File::create(path).map_err(|e| format!("{path}: {e}"))?;
-            writeln!(f, "{}", header(&w)).map_err(|e| e.to_string())?;
+            let mut f = File::create(path).map_err(|e| LoadError::unusable(path, e))?;
+            writeln!(f, "{}", header(&w))?;
             Some(Arc::new(Mutex::new(f)))
         }
     };
-    let client = Client::builder().timeout(Duration::from_secs(60)).build().map_err(|e| e.to_string())?;
+    let client = Client::builder().timeout(Duration::from_secs(60)).build().map_err(LoadError::Client)?;
     let barrier = Arc::new(Barrier::new(w.concurrency));
     let args = Arc::new(args);
     let began = Instant::now();
@@ -245,7 +246,7 @@ pub(crate) async fn run(mut args: Ingest) -> Result<bool, String> {
         .collect();
     let mut t = Stats::default();
     for task in tasks {
-        let s = task.await.map_err(|e| e.to_string())?;
+        let s = task.await?;
         t.sent += s.sent;
         t.acked += s.acked;
         t.rejected += s.rejected;

@@ -1,5 +1,6 @@
 //! promload: a neutral load, query, verification and scrape-target tool for Prometheus-compatible
 //! systems. It knows its peers only through their public HTTP APIs. Results go to stdout as JSON.
+mod error;
 mod farm;
 mod ingest;
 mod measure;

@@ -1,4 +1,5 @@
 //! `query`: latency and order-insensitive checksums of a PromQL query set.
+use crate::error::LoadError;
 use crate::measure::{canonical, cpu_seconds, fnv, point, quantile_ms};
 use crate::workload::{Pod, Workload, mix, parse_dur};
 use clap::Args;
@@ -51,10 +52,10 @@ struct Item {
 }
 
 impl Item {
-    fn parse(line: &str) -> Result<Item, String> {
+    fn parse(line: &str) -> Result<Item, LoadError> {
         let f: Vec<&str> = line.split('\t').collect();
         let [name, query, range, step] = f[..] else {
-            return Err(format!("want 4 tab-separated fields: {line:?}"));
+            return Err(LoadError::input(format!("want 4 tab-separated fields: {line:?}")));
         };
         let (range_ms, step_ms) = (parse_dur(range)?, parse_dur(step)?);
         Ok(Item { name: name.into(), query: query.into(), range_ms, step_ms })
@@ -127,8 +128,12 @@ fn summarise(data: &Value) -> Summary {
 }
 
 /// Adds parameters to a URL; `extra` are given as `NAME=VALUE`.
-pub(crate) fn with_parameters(url: &str, params: &[(&str, String)], extra: &[String]) -> Result<Url, String> {
-    let mut url = Url::parse_with_params(url, params).map_err(|error| format!("{url}: {error}"))?;
+pub(crate) fn with_parameters(
+    url: &str,
+    params: &[(&str, String)],
+    extra: &[String],
+) -> Result<Url, LoadError> {
+    let mut url = Url::parse_with_params(url, params).map_err(|error| LoadError::unusable(url, error))?;
     url.query_pairs_mut().extend_pairs(extra.iter().map(|pair| pair.split_once('=').unwrap_or((pair, ""))));
     Ok(url)
 }
@@ -138,23 +143,24 @@ async fn fetch(
     url: &str,
     params: &[(&'static str, String)],
     extra: &[String],
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, LoadError> {
     let req = client.get(with_parameters(url, params, extra)?);
-    let resp = req.send().await.map_err(|e| format!("{e:?}"))?;
+    let resp = req.send().await.map_err(LoadError::Request)?;
     let ok = resp.status().is_success();
     let status = resp.status();
-    let body = resp.bytes().await.map_err(|e| format!("{e:?}"))?.to_vec();
+    let body = resp.bytes().await.map_err(LoadError::Request)?.to_vec();
     match ok {
         true => Ok(body),
         false => {
-            Err(format!("{status}: {}", String::from_utf8_lossy(&body).chars().take(300).collect::<String>()))
+            let body = String::from_utf8_lossy(&body).chars().take(300).collect();
+            Err(LoadError::Refused { status, body })
         }
     }
 }
 
-fn read_items(args: &Query) -> Result<Vec<Item>, String> {
+fn read_items(args: &Query) -> Result<Vec<Item>, LoadError> {
     let text = match &args.file {
-        Some(path) => std::fs::read_to_string(path).map_err(|e| format!("{path}: {e}"))?,
+        Some(path) => std::fs::read_to_string(path).map_err(|e| LoadError::unusable(path, e))?,
         None => DEFAULT.to_string(),
     };
     let w = Workload {
@@ -178,7 +184,7 @@ fn read_items(args: &Query) -> Result<Vec<Item>, String> {
     Ok(items)
 }
 
-pub(crate) async fn run(args: Query) -> Result<bool, String> {
+pub(crate) async fn run(args: Query) -> Result<bool, LoadError> {
     let items = read_items(&args)?;
     if args.list {
         items
@@ -187,7 +193,7 @@ pub(crate) async fn run(args: Query) -> Result<bool, String> {
         return Ok(true);
     }
     let at = args.at.unwrap_or_else(crate::measure::now_seconds);
-    let client = Client::builder().timeout(Duration::from_secs(120)).build().map_err(|e| e.to_string())?;
+    let client = Client::builder().timeout(Duration::from_secs(120)).build().map_err(LoadError::Client)?;
     let (mut rows, mut all_ok, mut total_p50) = (Vec::new(), true, 0.0);
     for item in &items {
         let (path, params) = item.request(at);
@@ -197,12 +203,12 @@ pub(crate) async fn run(args: Query) -> Result<bool, String> {
             Ok(b) => b,
             Err(e) => {
                 all_ok = false;
-                rows.push(json!({"name": item.name, "query": item.query, "error": e}));
+                rows.push(json!({"name": item.name, "query": item.query, "error": e.to_string()}));
                 continue;
             }
         };
         let first_ms = first.elapsed().as_secs_f64() * 1000.0;
-        let parsed: Value = serde_json::from_slice(&body).map_err(|e| format!("{}: {e}", item.name))?;
+        let parsed: Value = serde_json::from_slice(&body).map_err(|e| LoadError::unusable(&item.name, e))?;
         let s = summarise(&parsed["data"]);
         drop(parsed);
         let (left, shared) = (
@@ -219,13 +225,13 @@ pub(crate) async fn run(args: Query) -> Result<bool, String> {
                         fetch(&shared.0, &shared.1, &shared.2, &shared.3).await?;
                         times.push(t.elapsed().as_micros() as u32);
                     }
-                    Ok::<_, String>(times)
+                    Ok::<_, LoadError>(times)
                 })
             })
             .collect();
         let mut times = Vec::new();
         for t in tasks {
-            times.extend(t.await.map_err(|e| e.to_string())??);
+            times.extend(t.await??);
         }
         times.sort_unstable();
         total_p50 += quantile_ms(&times, 0.5);

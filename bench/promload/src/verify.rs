@@ -2,6 +2,7 @@
 //!
 //! One query per pod and page: `{pod="..."}[window]` at the page's last timestamp. The window reaches half
 //! an interval before the page's first sample, so it does not matter whether its left edge is open or closed.
+use crate::error::LoadError;
 use crate::measure::{canonical, point, pretty};
 use crate::workload::{Pod, Workload, parse_dur};
 use clap::Args;
@@ -66,27 +67,29 @@ impl Counts {
 type Acked = HashSet<(u32, u32, u32)>;
 
 /// Reads a journal: the workload on the first line, then "worker step batch" per acknowledged batch.
-fn read_journal(path: &str) -> Result<(Workload, Acked), String> {
-    let text = std::fs::read_to_string(path).map_err(|e| format!("{path}: {e}"))?;
+fn read_journal(path: &str) -> Result<(Workload, Acked), LoadError> {
+    let text = std::fs::read_to_string(path).map_err(|e| LoadError::unusable(path, e))?;
     // An unfinished last line (the writer was killed) is no acknowledgement that anyone has seen.
-    let complete = &text[..text.rfind('\n').ok_or("empty journal")?];
+    let complete = &text[..text.rfind('\n').ok_or_else(|| LoadError::input("empty journal"))?];
     let mut lines = complete.lines();
-    let h: Value = serde_json::from_str(lines.next().ok_or("empty journal")?).map_err(|e| e.to_string())?;
-    let int = |k: &str| h[k].as_i64().ok_or(format!("journal header lacks {k}"));
+    let h: Value = serde_json::from_str(lines.next().ok_or_else(|| LoadError::input("empty journal"))?)?;
+    let int = |k: &str| h[k].as_i64().ok_or_else(|| LoadError::input(format!("journal header lacks {k}")));
     let w = Workload {
-        seed: h["seed"].as_u64().ok_or("journal header lacks seed")?,
+        seed: h["seed"].as_u64().ok_or_else(|| LoadError::input("journal header lacks seed"))?,
         series: int("series")? as usize,
         interval: int("interval_ms")?,
         start: Some(int("start")?),
         duration: int("duration_ms")?,
-        churn: h["churn"].as_f64().ok_or("journal header lacks churn")?,
+        churn: h["churn"].as_f64().ok_or_else(|| LoadError::input("journal header lacks churn"))?,
         batch: int("batch")? as usize,
         concurrency: int("concurrency")? as usize,
     };
     let mut acked = Acked::new();
     for l in lines {
         let f: Vec<u32> = l.split(' ').filter_map(|x| x.parse().ok()).collect();
-        let [worker, step, batch] = f[..] else { return Err(format!("bad journal line {l:?}")) };
+        let [worker, step, batch] = f[..] else {
+            return Err(LoadError::input(format!("bad journal line {l:?}")));
+        };
         acked.insert((worker, step, batch));
     }
     Ok((w, acked))
@@ -176,18 +179,21 @@ impl Checker {
         }
     }
 
-    async fn fetch(&self, query: &str, time: &str) -> Result<Value, String> {
+    async fn fetch(&self, query: &str, time: &str) -> Result<Value, LoadError> {
         self.c.queries.fetch_add(1, Relaxed);
         let url = format!("{}/api/v1/query", self.args.url.trim_end_matches('/'));
         let params = [("query", query.to_owned()), ("time", time.to_owned())];
         let req = self.client.get(crate::query::with_parameters(&url, &params, &self.args.param)?);
-        let resp = req.send().await.map_err(|e| format!("{e:?}"))?;
+        let resp = req.send().await.map_err(LoadError::Request)?;
         let status = resp.status();
-        let body = resp.bytes().await.map_err(|e| format!("{e:?}"))?;
-        let parsed: Value = serde_json::from_slice(&body).map_err(|e| format!("{status}: {e}"))?;
+        let body = resp.bytes().await.map_err(LoadError::Request)?;
+        let parsed: Value = serde_json::from_slice(&body).map_err(|e| LoadError::unusable(status, e))?;
         match parsed["status"] == "success" && parsed["data"]["resultType"] == "matrix" {
             true => Ok(parsed),
-            false => Err(format!("{status}: {}", String::from_utf8_lossy(&body[..body.len().min(200)]))),
+            false => {
+                let body = String::from_utf8_lossy(&body[..body.len().min(200)]).into_owned();
+                Err(LoadError::Refused { status, body })
+            }
         }
     }
 
@@ -224,15 +230,15 @@ impl Checker {
     }
 }
 
-pub(crate) async fn run(args: Verify) -> Result<bool, String> {
+pub(crate) async fn run(args: Verify) -> Result<bool, LoadError> {
     let (w, acked) = match &args.journal {
         Some(path) => read_journal(path).map(|(w, a)| (w, Some(a)))?,
         None => match args.workload.start {
             Some(_) => (args.workload.clone(), None),
-            None => return Err("give --journal, or --start as printed by ingest".into()),
+            None => return Err(LoadError::input("give --journal, or --start as printed by ingest")),
         },
     };
-    let client = Client::builder().timeout(Duration::from_secs(120)).build().map_err(|e| e.to_string())?;
+    let client = Client::builder().timeout(Duration::from_secs(120)).build().map_err(LoadError::Client)?;
     let (readers, every) = (args.readers.max(1), args.every.max(1));
     let checker = Arc::new(Checker { args, w, acked, client, c: Counts::default() });
     let next = Arc::new(AtomicUsize::new(0));
@@ -251,7 +257,7 @@ pub(crate) async fn run(args: Verify) -> Result<bool, String> {
         })
         .collect();
     for t in tasks {
-        t.await.map_err(|e| e.to_string())?;
+        t.await?;
     }
     let c = &checker.c;
     let get = |a: &AtomicU64| a.load(Relaxed);

@@ -3,6 +3,7 @@
 //! Every value is a pure function of (seed, pod, generation, series, step), produced by walking
 //! small per-series states forward, so `ingest` and `verify` (and the scrape farm) agree exactly
 //! without storing anything. A pod is the unit of churn, of worker partitioning and of verification.
+use crate::error::LoadError;
 use clap::Args;
 use std::sync::OnceLock;
 
@@ -57,16 +58,16 @@ impl Workload {
 }
 
 /// Parses "15s", "500ms", "2h", "1d" or plain seconds into milliseconds.
-pub(crate) fn parse_dur(s: &str) -> Result<i64, String> {
+pub(crate) fn parse_dur(s: &str) -> Result<i64, LoadError> {
     let split = s.find(|c: char| c.is_alphabetic()).unwrap_or(s.len());
-    let n: f64 = s[..split].parse().map_err(|_| format!("bad duration {s:?}"))?;
+    let n: f64 = s[..split].parse().map_err(|_| LoadError::input(format!("bad duration {s:?}")))?;
     let unit = match &s[split..] {
         "ms" => 1.0,
         "" | "s" => 1e3,
         "m" => 60e3,
         "h" => 3600e3,
         "d" => 86400e3,
-        _ => return Err(format!("bad duration unit in {s:?}")),
+        _ => return Err(LoadError::input(format!("bad duration unit in {s:?}"))),
     };
     Ok((n * unit) as i64)
 }
@@ -547,9 +548,9 @@ mod tests {
 
     #[test]
     fn durations() {
-        assert_eq!(parse_dur("15s"), Ok(15_000));
-        assert_eq!(parse_dur("1.5h"), Ok(5_400_000));
-        assert_eq!(parse_dur("30"), Ok(30_000));
+        assert_eq!(parse_dur("15s").ok(), Some(15_000));
+        assert_eq!(parse_dur("1.5h").ok(), Some(5_400_000));
+        assert_eq!(parse_dur("30").ok(), Some(30_000));
         assert!(parse_dur("3y").is_err());
     }
 }

@@ -1,5 +1,6 @@
 //! Collects errors with their key paths while raw structs are converted to validated ones.
 
+use model::{ErrorCause, ErrorReason};
 use serde_saphyr::Spanned;
 
 use crate::Secret;
@@ -68,13 +69,19 @@ impl ConfigErrors {
 
     /// Notes an error without a position in the file.
     pub fn add(&mut self, path: &KeyPath, message: impl Into<String>) {
+        let message: String = message.into();
         self.errors.push(KeyError { path: path.0.clone(), position: None, message: message.into() });
     }
 
     /// Notes an error of a value.
     pub fn at<T>(&mut self, path: &KeyPath, value: &Spanned<T>, message: impl Into<String>) {
+        let message: String = message.into();
+        self.add_reason(path, value, message.into());
+    }
+
+    fn add_reason<T>(&mut self, path: &KeyPath, value: &Spanned<T>, message: ErrorReason) {
         let position = Some(TextPosition::from(value.referenced));
-        self.errors.push(KeyError { path: path.0.clone(), position, message: message.into() });
+        self.errors.push(KeyError { path: path.0.clone(), position, message });
     }
 
     /// Notes an unknown key, with the one that was probably meant.
@@ -141,18 +148,20 @@ impl ConfigErrors {
     }
 
     /// Runs a conversion on a value that is given, and notes its error at the value.
-    pub fn convert<T, E: ToString>(
+    pub fn convert<T, E: Into<ErrorCause>>(
         &mut self,
         path: &KeyPath,
         value: Option<&SpannedText>,
         convert: impl FnOnce(&str) -> Result<T, E>,
     ) -> Option<T> {
         let value = value?;
-        convert(&value.value).map_err(|error| self.at(path, value, error.to_string())).ok()
+        convert(&value.value)
+            .map_err(|error| self.add_reason(path, value, ErrorReason::from_cause(error)))
+            .ok()
     }
 
     /// Runs a conversion on a value, treating a blank one as absent.
-    pub fn convert_given<T, E: ToString>(
+    pub fn convert_given<T, E: Into<ErrorCause>>(
         &mut self,
         path: &KeyPath,
         value: Option<&SpannedText>,

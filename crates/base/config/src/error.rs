@@ -4,6 +4,7 @@ mod value;
 
 use std::fmt;
 
+use model::ErrorReason;
 use model::labels::quote;
 
 pub(crate) use value::ValueError;
@@ -37,7 +38,7 @@ pub struct KeyError {
     /// The position of its value, if it has one.
     pub position: Option<TextPosition>,
     /// What is wrong, with the value.
-    pub message: String,
+    pub message: ErrorReason,
 }
 
 impl fmt::Display for KeyError {

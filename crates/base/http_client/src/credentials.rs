@@ -3,7 +3,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use config::{HttpAuthentication, UrlUser};
+use http::header::InvalidHeaderValue;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use model::ErrorReason;
 
 use crate::client::{HttpClientSettings, read};
 use crate::{HttpClientError, oauth2};
@@ -48,8 +50,10 @@ pub(crate) async fn further(client: &HttpClientSettings) -> Result<HeaderMap, Ht
     let mut headers = HeaderMap::new();
     for (name, values) in &client.config.headers {
         let key = HeaderName::from_bytes(name.as_bytes());
-        let key =
-            key.map_err(|_| HttpClientError::BadRequest(format!("{name:?} is not the name of a header")))?;
+        let key = key.map_err(|error| {
+            let text = format!("{name:?} is not the name of a header");
+            HttpClientError::BadRequest(ErrorReason::new(text, error))
+        })?;
         for value in values {
             headers.append(&key, secret_value(name, &read(value).await?)?);
         }
@@ -58,8 +62,10 @@ pub(crate) async fn further(client: &HttpClientSettings) -> Result<HeaderMap, Ht
 }
 
 fn secret_value(what: &str, text: &str) -> Result<HeaderValue, HttpClientError> {
-    let to_error =
-        |_| HttpClientError::BadRequest(format!("{what} contain characters that are invalid in a header"));
+    let to_error = |error: InvalidHeaderValue| {
+        let text = format!("{what} contain characters that are invalid in a header");
+        HttpClientError::BadRequest(ErrorReason::new(text, error))
+    };
     let mut value = HeaderValue::from_str(text).map_err(to_error)?;
     value.set_sensitive(true);
     Ok(value)

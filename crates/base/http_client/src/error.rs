@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use model::ErrorReason;
 use service::chain;
 
 /// An error of this crate.
@@ -10,7 +11,7 @@ use service::chain;
 pub enum HttpClientError {
     /// No request can be built from the address, credentials or certificates.
     #[error("{0}")]
-    BadRequest(String),
+    BadRequest(#[source] ErrorReason),
     /// A file with a secret or a certificate cannot be read.
     #[error("unable to read file {}: {reason}", path.display())]
     File {
@@ -33,7 +34,8 @@ pub enum HttpClientError {
         /// URL of the request.
         url: String,
         /// The operating system's error.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// The response exceeds the caller's limit.
     #[error("the response from {url:?} is longer than {limit} bytes")]

@@ -9,6 +9,7 @@ use config::http_client::OauthConfig;
 use config::http_url::escape_query;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use model::{ErrorCause, ErrorReason};
 use serde::Deserialize;
 
 use crate::assertion::signed;
@@ -60,12 +61,10 @@ pub(crate) fn authorization<'a>(
 type TokenReply = (StatusCode, Vec<u8>);
 
 async fn ask(from: &OauthConfig) -> Result<AccessToken, HttpClientError> {
-    let refused =
-        |reason: String| HttpClientError::BadRequest(format!("oauth2: cannot fetch token: {reason}"));
     let (status, text) = match &from.assertion {
         Some(assertion) => {
             let key = read(&assertion.signing_key).await?;
-            let signed = signed(assertion, from, &key).map_err(|error| refused(error.to_string()))?;
+            let signed = signed(assertion, from, &key).map_err(token_error)?;
             let grant = "urn:ietf:params:oauth:grant-type:jwt-bearer";
             exchange(from, &[("grant_type", grant), ("assertion", &signed)], None).await?
         }
@@ -84,10 +83,9 @@ async fn ask(from: &OauthConfig) -> Result<AccessToken, HttpClientError> {
         }
     };
     if status != StatusCode::OK {
-        return Err(refused(format!("{status}: {}", String::from_utf8_lossy(&text))));
+        return Err(token_error(format!("{status}: {}", String::from_utf8_lossy(&text))));
     }
-    let response: TokenResponse =
-        serde_json::from_slice(&text).map_err(|error| refused(error.to_string()))?;
+    let response: TokenResponse = serde_json::from_slice(&text).map_err(token_error)?;
     let scheme = if response.token_type.is_empty() || response.token_type.eq_ignore_ascii_case("bearer") {
         "Bearer"
     } else {
@@ -97,6 +95,10 @@ async fn ask(from: &OauthConfig) -> Result<AccessToken, HttpClientError> {
         authorization: format!("{scheme} {}", response.access_token),
         valid_until: response.expires_in.and_then(|seconds| expiry(Instant::now(), seconds)),
     })
+}
+
+fn token_error(cause: impl Into<ErrorCause>) -> HttpClientError {
+    HttpClientError::BadRequest(ErrorReason::with_context("oauth2: cannot fetch token", cause))
 }
 
 /// Returns when a token expires; `None` for a lifetime of zero, or one longer than the clock can count.

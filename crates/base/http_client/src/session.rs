@@ -15,6 +15,7 @@ use http::header::{
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
+use model::ErrorReason;
 use service::chain;
 use tokio::sync::watch;
 
@@ -124,15 +125,16 @@ impl HttpSession {
                     return Ok(response);
                 };
                 let location = String::from_utf8_lossy(location.as_bytes()).into_owned();
-                url =
-                    url.join(&location).map_err(|error| failed(&request.method, &url, error.to_string()))?;
+                url = url
+                    .join(&location)
+                    .map_err(|error| failed(&request.method, &url, ErrorReason::from_cause(error)))?;
                 // Credentials are only for the original host. Once a redirect has left it, they are not sent again.
                 if !is_within(&url, request.url) {
                     headers = request.headers;
                     signer = None;
                 }
             }
-            Err(failed(&request.method, &url, format!("stopped after {REDIRECTS_MAX} redirects")))
+            Err(failed(&request.method, &url, format!("stopped after {REDIRECTS_MAX} redirects").into()))
         })
     }
 
@@ -144,7 +146,7 @@ impl HttpSession {
         let signed = signer
             .sign(requested)
             .await
-            .map_err(|error| failed(requested.method, requested.url, error.to_string()))?;
+            .map_err(|error| failed(requested.method, requested.url, ErrorReason::from_cause(error)))?;
         self.send_once(PendingRequest { url: &signed.url, headers: &signed.headers, ..requested }).await
     }
 
@@ -162,10 +164,11 @@ impl HttpSession {
             }
         }
         let opened = ClientConnection::open(&self.client, &url).await;
-        let mut connection = opened.map_err(|error| failed(&method, &url, error.to_string()))?;
+        let mut connection = opened.map_err(|error| failed(&method, &url, ErrorReason::from_cause(error)))?;
         let request = self.with_receipt(requested.request(&connection)?, requested.body);
         let response = connection.sender.send_request(request).await;
-        let response = response.map_err(|error| failed(&method, &url, chain(&error)))?;
+        let response =
+            response.map_err(|error| failed(&method, &url, ErrorReason::new(chain(&error), error)))?;
         Ok(HttpResponse { response, connection, method, url })
     }
 
@@ -195,7 +198,7 @@ impl HttpSession {
         let mut text = Vec::new();
         let read = MultiGzDecoder::new(body.as_slice()).take(limit as u64 + 1).read_to_end(&mut text);
         match read {
-            Err(error) => Err(failed(&method, &url, format!("gzip: {error}"))),
+            Err(error) => Err(failed(&method, &url, ErrorReason::with_context("gzip", error))),
             Ok(length) if length > limit => Err(HttpClientError::TooLong { url: url.to_string(), limit }),
             Ok(_) => Ok(text),
         }
@@ -229,7 +232,8 @@ impl HttpResponse {
     /// When the connection breaks.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, HttpClientError> {
         while let Some(frame) = self.response.body_mut().frame().await {
-            let frame = frame.map_err(|error| failed(&self.method, &self.url, chain(&error)))?;
+            let frame = frame
+                .map_err(|error| failed(&self.method, &self.url, ErrorReason::new(chain(&error), error)))?;
             if let Ok(data) = frame.into_data() {
                 return Ok(Some(data));
             }
@@ -268,7 +272,8 @@ pub(crate) struct PendingRequest<'a> {
 
 impl PendingRequest<'_> {
     fn request(&self, connection: &ClientConnection) -> Result<Request<Full<Bytes>>, HttpClientError> {
-        let to_error = |error: http::Error| HttpClientError::BadRequest(format!("{}: {error}", self.url));
+        let to_error =
+            |error: http::Error| HttpClientError::BadRequest(ErrorReason::with_context(self.url, error));
         let target =
             if connection.takes_urls { self.url.to_string() } else { self.url.path_and_query.clone() };
         let request = Request::builder().method(self.method).uri(target).header(HOST, &self.url.address);
@@ -286,7 +291,7 @@ impl PendingRequest<'_> {
     }
 }
 
-fn failed(method: &Method, url: &HttpUrl, reason: String) -> HttpClientError {
+fn failed(method: &Method, url: &HttpUrl, reason: ErrorReason) -> HttpClientError {
     // Go writes `Get`, not `GET`.
     let (first, rest) = method.as_str().split_at(1);
     let method = format!("{first}{}", rest.to_ascii_lowercase());

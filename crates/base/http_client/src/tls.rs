@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use config::http_client::{TlsClient, TlsVersion};
+use model::ErrorReason;
 use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
@@ -71,7 +72,8 @@ impl TlsCache {
             return Ok(kept.clone());
         }
         let made = make(tls, &texts).map_err(|error| {
-            HttpClientError::BadRequest(format!("tls_config: {}", service::chain(&error)))
+            let text = format!("tls_config: {}", service::chain(&error));
+            HttpClientError::BadRequest(ErrorReason::new(text, error))
         })?;
         let made = Arc::new(made);
         *self.0.lock() = Some((texts, made.clone()));

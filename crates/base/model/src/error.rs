@@ -2,6 +2,10 @@
 //!
 //! The one table from kind to gRPC code, HTTP status, Prometheus `errorType` and retry is in `proto`.
 
+mod reason;
+
+pub use reason::{ErrorCause, ErrorReason};
+
 /// The prescriptive kinds of error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {

@@ -40,7 +40,7 @@ pub use aggregate::IntervalAggregate;
 pub use block_meta::{BlockMeta, ObjectMeta};
 pub use cardinality::SeriesCardinality;
 pub use coverage::uncovered;
-pub use error::ErrorKind;
+pub use error::{ErrorCause, ErrorKind, ErrorReason};
 pub use exemplar::{Exemplar, SeriesExemplars};
 pub use histogram::FloatHistogram;
 pub use ids::{BlockId, Epoch, HashSlot, NodeId, SeriesRef, ShardId};

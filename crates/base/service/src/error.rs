@@ -2,6 +2,8 @@
 
 use std::error::Error;
 
+use model::ErrorReason;
+
 /// Why a process cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum ServiceError {
@@ -27,11 +29,12 @@ pub enum ServiceError {
 
 /// Joins an error and its sources into one line, outermost first, for logs and messages.
 ///
-/// Errors of some libraries end with the text of their source, which is then not repeated.
+/// Errors of some libraries end with the text of their source, which is then not repeated. An [`ErrorReason`] ends
+/// the line, because the error that holds it has printed it.
 pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
-    while let Some(error) = cause {
+    while let Some(error) = cause.filter(|error| !error.is::<ErrorReason>()) {
         let message = error.to_string();
         if !text.ends_with(&message) {
             text.push_str(": ");
@@ -40,4 +43,25 @@ pub fn chain(error: &dyn Error) -> String {
         cause = error.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("{0} (line 7)")]
+    struct LineError(#[source] ErrorReason);
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("cannot start")]
+    struct StartError(#[source] LineError);
+
+    #[test]
+    fn a_reason_keeps_its_cause_and_is_printed_once() {
+        let error = StartError(LineError(ErrorReason::with_context("logs", ServiceError::LogsTwice)));
+        assert_eq!(chain(&error), "cannot start: logs: logging is already initialized (line 7)");
+        let reason = error.0.source().expect("a reason");
+        assert!(reason.source().expect("a cause").is::<ServiceError>());
+    }
 }

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use config::{HttpUrl, TracingConfig, TracingProtocol};
 use http::header::{HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use http::{Request, Response, Uri};
-use http_client::{HttpClientSettings, HttpRequestHead, HttpSession, open_stream};
+use http_client::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession, open_stream};
 use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_otlp::{
     Compression, ExporterBuildError, Protocol, SpanExporter, WithExportConfig as _, WithHttpConfig as _,
     WithTonicConfig as _,
 };
 use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::error::OTelSdkError;
 use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};
 use parking_lot::Mutex;
 use tonic::metadata::MetadataMap;
@@ -24,7 +25,18 @@ const AGENT: HeaderValue = HeaderValue::from_static(concat!("Norn/", env!("CARGO
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Why the last HTTP request got no response. The exporter says only "network error".
-type ConnectionError = Arc<Mutex<Option<String>>>;
+type ConnectionError = Arc<Mutex<Option<Arc<HttpClientError>>>>;
+
+/// Why spans did not reach the collector.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SpanExportError {
+    #[error("no answer in time")]
+    Timeout,
+    #[error(transparent)]
+    Connection(Arc<HttpClientError>),
+    #[error(transparent)]
+    Exporter(OTelSdkError),
+}
 
 /// The collector from the configuration.
 pub(crate) struct SpanCollector {
@@ -78,11 +90,15 @@ impl SpanCollector {
         Ok(Self { exporter, timeout, error })
     }
 
-    /// Sends spans; the exporter retries within the timeout. The error is for the log.
-    pub(crate) async fn send(&self, spans: Vec<SpanData>) -> Result<(), String> {
+    /// Sends spans; the exporter retries within the timeout.
+    pub(crate) async fn send(&self, spans: Vec<SpanData>) -> Result<(), SpanExportError> {
         let sent = tokio::time::timeout(self.timeout, self.exporter.export(spans)).await;
         let failure = self.error.lock().take();
-        sent.map_err(|_| "no answer in time")?.map_err(|error| failure.unwrap_or_else(|| error.to_string()))
+        let sent = sent.map_err(|_| SpanExportError::Timeout)?;
+        sent.map_err(|error| match failure {
+            Some(failure) => SpanExportError::Connection(failure),
+            None => SpanExportError::Exporter(error),
+        })
     }
 }
 
@@ -93,8 +109,8 @@ impl HttpClient for HttpCollector {
         head.headers.extend(self.headers.clone());
         let request = HttpRequestHead { method: head.method, url: &self.url, headers: &head.headers, body };
         let mut session = self.session.lock().await;
-        let reply = session.send(request).await;
-        *self.error.lock() = reply.as_ref().err().map(ToString::to_string);
+        let reply = session.send(request).await.map_err(Arc::new);
+        *self.error.lock() = reply.as_ref().err().cloned();
         let reply = reply?;
         let mut response = Response::new(Bytes::new());
         *response.status_mut() = reply.status();

@@ -135,8 +135,11 @@ impl ExportWorker {
         let count = spans.len() as u64;
         let sent = self.collector.send(spans).await;
         match &sent {
-            Err(reason) if !self.is_failing => {
-                warn!(error = reason, "cannot export spans; check the section tracing of the configuration")
+            Err(error) if !self.is_failing => {
+                warn!(
+                    error = service::chain(error),
+                    "cannot export spans; check the section tracing of the configuration"
+                )
             }
             Ok(()) if self.is_failing => info!("exporting spans works again"),
             _ => {}

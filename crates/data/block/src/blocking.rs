@@ -1,5 +1,6 @@
 //! Moves CPU-bound work off the async threads.
 
+use model::ErrorReason;
 use service::WorkSize;
 
 use crate::error::BlockError;
@@ -18,7 +19,8 @@ pub(crate) async fn run<T: Send + 'static>(
     object: &str,
     work: impl FnOnce() -> Result<T, BlockError> + Send + 'static,
 ) -> Result<T, BlockError> {
-    size.run(work)
-        .await
-        .map_err(|error| BlockError::Task { object: object.to_owned(), reason: error.to_string() })?
+    size.run(work).await.map_err(|error| BlockError::Task {
+        object: object.to_owned(),
+        reason: ErrorReason::from_cause(error),
+    })?
 }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use backon::{BackoffBuilder as _, ExponentialBuilder};
 use futures::stream::BoxStream;
+use model::ErrorReason;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{
@@ -50,7 +51,9 @@ pub struct ObjectBucket {
 /// # Errors
 /// [`BlockError::Config`] when the client cannot be set up.
 pub fn open_bucket(s3: &S3Config) -> std::result::Result<Arc<ObjectBucket>, BlockError> {
-    let to_error = |error: Error| BlockError::Config { reason: format!("bucket {:?}: {error}", s3.bucket) };
+    let to_error = |error: Error| BlockError::Config {
+        reason: ErrorReason::with_context(format!("bucket {:?}", s3.bucket), error),
+    };
     let store = s3_builder(s3)?.with_disable_bulk_delete(true).build().map_err(to_error)?;
     let store: Arc<dyn ObjectStore> = match &*s3.prefix {
         "" => Arc::new(store),

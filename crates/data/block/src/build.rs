@@ -18,8 +18,8 @@ use std::path::Path;
 use bytes::Bytes;
 use chunk::ChunkError;
 use model::{
-    BlockId, BlockMeta, BlockRange, LabelSet, MetricMetadata, ObjectMeta, Samples, ShardId, SortRange,
-    TimeRange, TimestampMs,
+    BlockId, BlockMeta, BlockRange, ErrorCause, ErrorReason, LabelSet, MetricMetadata, ObjectMeta, Samples,
+    ShardId, SortRange, TimeRange, TimestampMs,
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -173,7 +173,7 @@ pub fn build_memory_bytes(series: u64, labels: u64, label_bytes: u64) -> u64 {
 }
 
 fn not_spooled(error: io::Error) -> BlockError {
-    BlockError::Encode { file: layout::CHUNKS_FILE, reason: error.to_string() }
+    BlockError::Encode { file: layout::CHUNKS_FILE, reason: ErrorReason::from_cause(error) }
 }
 
 fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
@@ -266,8 +266,9 @@ pub(crate) fn seal(
     metadata.sort_unstable();
     metadata.dedup();
     let (series_bytes, series_tail) =
-        series::write(identity, table, order, series_rows, &metadata, written, encoding)
-            .map_err(|error| BlockError::Encode { file: layout::SERIES_FILE, reason: error.to_string() })?;
+        series::write(identity, table, order, series_rows, &metadata, written, encoding).map_err(
+            |error| BlockError::Encode { file: layout::SERIES_FILE, reason: ErrorReason::from_cause(error) },
+        )?;
     let (series_key, chunks_key) = layout::object_keys(spec.id);
     let meta = BlockMeta {
         id: spec.id,
@@ -345,8 +346,12 @@ impl<V: ValueStore> EncodedSeries<V> {
     }
 }
 
-fn invalid(spec: &BlockSpec, labels: &LabelSet, reason: impl std::fmt::Display) -> BlockError {
-    BlockError::InvalidInput { block: spec.id, series: labels.to_string(), reason: reason.to_string() }
+fn invalid(spec: &BlockSpec, labels: &LabelSet, reason: impl Into<ErrorCause>) -> BlockError {
+    BlockError::InvalidInput {
+        block: spec.id,
+        series: labels.to_string(),
+        reason: ErrorReason::from_cause(reason),
+    }
 }
 
 /// Checks that a series' samples can be stored in this block.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use aws_identity::{AwsCredentials, AwsIdentity, StsTransport};
 use base64::Engine;
+use model::{ErrorCause, ErrorReason};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::{HttpConnector as _, ReqwestConnector};
 use object_store::local::LocalFileSystem;
@@ -117,8 +118,13 @@ impl std::fmt::Debug for S3Credentials {
     }
 }
 
-fn config_error(reason: impl Into<String>) -> BlockError {
+fn config_error(reason: impl Into<ErrorReason>) -> BlockError {
     BlockError::Config { reason: reason.into() }
+}
+
+/// Returns the error for a file or directory that the setting `key` names.
+fn path_error(key: &str, path: &std::path::Path, cause: impl Into<ErrorCause>) -> BlockError {
+    config_error(ErrorReason::with_context(format!("{key} {}", path.display()), cause))
 }
 
 /// Opens a store. A local directory is made when it does not exist. A bucket is contacted only to learn its
@@ -131,10 +137,9 @@ fn config_error(reason: impl Into<String>) -> BlockError {
 pub fn open_store(config: &ObjectStoreConfig) -> Result<Arc<dyn ObjectStore>, BlockError> {
     match config {
         ObjectStoreConfig::Local { dir } => {
-            let failed =
-                |e: &dyn std::fmt::Display| config_error(format!("directory {}: {e}", dir.display()));
-            std::fs::create_dir_all(dir).map_err(|e| failed(&e))?;
-            let store = LocalFileSystem::new_with_prefix(dir).map_err(|e| failed(&e))?;
+            std::fs::create_dir_all(dir).map_err(|error| path_error("directory", dir, error))?;
+            let store =
+                LocalFileSystem::new_with_prefix(dir).map_err(|error| path_error("directory", dir, error))?;
             // Once a block is published its head drops the samples: they must be on the disk by then.
             Ok(Arc::new(store.with_fsync(true)))
         }
@@ -203,14 +208,15 @@ fn sts_transport(s3: &S3Config, client: &ClientOptions) -> Result<Option<Arc<dyn
     }
     // The agents of pods and instances speak plain HTTP.
     let client = ReqwestConnector::default().connect(&client.clone().with_allow_http(true));
-    Ok(Some(Arc::new(client.map_err(|error| config_error(format!("http_config.tls_config: {error}")))?)))
+    let client =
+        client.map_err(|error| config_error(ErrorReason::with_context("http_config.tls_config", error)))?;
+    Ok(Some(Arc::new(client)))
 }
 
 /// Returns the PEM of `ca_file`; empty without one.
 fn read_authorities(s3: &S3Config) -> Result<Vec<u8>, BlockError> {
     let Some(file) = &s3.options.authorities_file else { return Ok(Vec::new()) };
-    std::fs::read(file)
-        .map_err(|error| config_error(format!("http_config.tls_config.ca_file {}: {error}", file.display())))
+    std::fs::read(file).map_err(|error| path_error("http_config.tls_config.ca_file", file, error))
 }
 
 fn client_options(s3: &S3Config, authorities: &[u8]) -> Result<ClientOptions, BlockError> {
@@ -221,9 +227,8 @@ fn client_options(s3: &S3Config, authorities: &[u8]) -> Result<ClientOptions, Bl
         .with_read_timeout(READ_TIMEOUT)
         .with_timeout_disabled();
     if let Some(file) = &s3.options.authorities_file {
-        let certificates = Certificate::from_pem_bundle(authorities).map_err(|error| {
-            config_error(format!("http_config.tls_config.ca_file {}: {error}", file.display()))
-        })?;
+        let certificates = Certificate::from_pem_bundle(authorities)
+            .map_err(|error| path_error("http_config.tls_config.ca_file", file, error))?;
         for certificate in certificates {
             client = client.with_root_certificate(certificate);
         }
@@ -246,9 +251,8 @@ fn encrypted(
         Some(S3Encryption::Kms(None)) => with_type("aws:kms"),
         Some(S3Encryption::Kms(Some(key))) => builder.with_sse_kms_encryption(key),
         Some(S3Encryption::Customer(file)) => {
-            let key = std::fs::read(file).map_err(|error| {
-                config_error(format!("sse_config.encryption_key {}: {error}", file.display()))
-            })?;
+            let key =
+                std::fs::read(file).map_err(|error| path_error("sse_config.encryption_key", file, error))?;
             builder.with_ssec_encryption(base64::engine::general_purpose::STANDARD.encode(key))
         }
     })

@@ -3,7 +3,7 @@
 mod reading;
 mod writing;
 
-use model::{BlockId, ErrorKind};
+use model::{BlockId, ErrorCause, ErrorKind, ErrorReason};
 use storage::{MemoryError, StorageError};
 
 use crate::location::ObjectLocation;
@@ -21,7 +21,8 @@ pub enum BlockError {
         /// The labels of the series.
         series: String,
         /// A description of the problem.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// A file could not be encoded.
     #[error("encoding {file} failed: {reason}")]
@@ -29,7 +30,8 @@ pub enum BlockError {
         /// The name of the file: one of the block's two.
         file: &'static str,
         /// The encoder's error message.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// Stored bytes differ from what was written.
     #[error("{object} is corrupt: {location}: {reason}")]
@@ -39,7 +41,8 @@ pub enum BlockError {
         /// Where in it: a section, or a column and a row.
         location: ObjectLocation,
         /// Description of the damage.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// An object is not there.
     #[error("object {object} does not exist")]
@@ -99,7 +102,8 @@ pub enum BlockError {
     #[error("object store configuration: {reason}")]
     Config {
         /// What is wrong and what was expected.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// A decoding task panicked or was cancelled.
     #[error("decoding {object} was aborted: {reason}")]
@@ -107,7 +111,8 @@ pub enum BlockError {
         /// The object that was decoded.
         object: String,
         /// Why the task ended.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// A block that is to be merged could not be read.
     #[error("input block {block} cannot be merged")]
@@ -164,9 +169,9 @@ impl BlockError {
     pub(crate) fn corrupt(
         object: impl Into<String>,
         location: ObjectLocation,
-        reason: impl std::fmt::Display,
+        reason: impl Into<ErrorCause>,
     ) -> Self {
-        Self::Corrupt { object: object.into(), location, reason: reason.to_string() }
+        Self::Corrupt { object: object.into(), location, reason: ErrorReason::from_cause(reason) }
     }
 
     /// Returns which object is damaged and where, when that is what is wrong; an object that is not there is damaged as a

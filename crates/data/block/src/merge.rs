@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{TryFutureExt, future};
-use model::{BlockId, BlockMeta, BlockRange, SortRange, TimeRange};
+use model::{BlockId, BlockMeta, BlockRange, ErrorCause, ErrorReason, SortRange, TimeRange};
 use tokio::sync::mpsc;
 
 use crate::blocking::on_blocking_thread;
@@ -156,14 +156,11 @@ async fn write_in_batches(
     batch_bytes: u64,
 ) -> Result<MergedBlock, BlockError> {
     inputs.sort_by_key(|input| input.meta().id);
-    let to_error =
-        |e: &dyn std::fmt::Display| BlockError::Encode { file: layout::CHUNKS_FILE, reason: e.to_string() };
-    let file = tempfile::tempfile_in(spool_dir).map_err(|e| to_error(&e))?;
-    let spool = tempfile::tempfile_in(spool_dir).map_err(|e| to_error(&e))?;
-    let ended = |e: tokio::task::JoinError| to_error(&e);
+    let file = tempfile::tempfile_in(spool_dir).map_err(chunks_error)?;
+    let spool = tempfile::tempfile_in(spool_dir).map_err(chunks_error)?;
     let of_ms = inputs[0].meta().resolution_ms;
     let (joiner, inputs) = join(&mut spec, inputs, &erase, spool_dir).await?;
-    let (rows, sources) = tokio::task::spawn_blocking(move || joiner.finish()).await.map_err(ended)?;
+    let (rows, sources) = tokio::task::spawn_blocking(move || joiner.finish()).await.map_err(chunks_error)?;
     // A merge reads all times: a sample outside of its block's range is damage.
     let time = if spec.resolution_ms == of_ms { TimeRange::ALL } else { spec.range.closed() };
     let work = MergeWork { spec, inputs: inputs.iter().map(|(id, _)| *id).collect(), of_ms, erase };
@@ -173,9 +170,13 @@ async fn write_in_batches(
     let writer = tokio::task::spawn_blocking(move || work.write(rows, receiver, file, spool));
     let read = reader.feed(sender).await;
     // The writer ends when its sender is gone; a read error is the root cause, so it comes first.
-    let written = writer.await.map_err(ended)?;
+    let written = writer.await.map_err(chunks_error)?;
     read?;
     written
+}
+
+fn chunks_error(cause: impl Into<ErrorCause>) -> BlockError {
+    BlockError::Encode { file: layout::CHUNKS_FILE, reason: ErrorReason::from_cause(cause) }
 }
 
 /// Opens the inputs in turn, joins their rows, and adds their metadata to `spec`. Keeps only the pages of each.
@@ -189,7 +190,7 @@ async fn join(
     let all_rows = rows.iter().copied().fold(0, u64::saturating_add);
     let all_rows = u32::try_from(all_rows).map_err(|_| BlockError::Encode {
         file: layout::SERIES_FILE,
-        reason: format!("the inputs have {all_rows} rows, at most {} can be merged", u32::MAX),
+        reason: format!("the inputs have {all_rows} rows, at most {} can be merged", u32::MAX).into(),
     })?;
     let opens = (OPEN_ROWS_MAX / rows.into_iter().fold(1, u64::max)).clamp(1, OPENS_MAX);
     let to_error = |block| move |source| BlockError::Input { block, source: Box::new(source) };

@@ -6,8 +6,8 @@
 //! metric would touch most of the metric's pages.
 
 use hashbrown::HashSet;
-use model::LabelSet;
 use model::labels::METRIC_NAME;
+use model::{ErrorReason, LabelSet};
 
 use crate::error::BlockError;
 use crate::layout;
@@ -134,7 +134,7 @@ impl LabelTableBuilder {
 }
 
 fn not_spooled(error: std::io::Error) -> BlockError {
-    BlockError::Encode { file: layout::SERIES_FILE, reason: error.to_string() }
+    BlockError::Encode { file: layout::SERIES_FILE, reason: ErrorReason::from_cause(error) }
 }
 
 fn as_text(bytes: &[u8]) -> &str {

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use model::ErrorReason;
+
 /// Why a block cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum TsdbError {
@@ -25,7 +27,8 @@ pub enum TsdbError {
         /// The offset from the start of the file.
         offset: u64,
         /// Description of the damage.
-        what: String,
+        #[source]
+        what: ErrorReason,
     },
     /// Something this program does not read.
     #[error("{}: {what}", path.display())]
@@ -51,7 +54,7 @@ impl TsdbError {
         move |source| Self::Io { operation, path, source }
     }
 
-    pub(crate) fn corrupt(path: &Path, offset: u64, what: impl Into<String>) -> Self {
+    pub(crate) fn corrupt(path: &Path, offset: u64, what: impl Into<ErrorReason>) -> Self {
         Self::Corrupt { path: path.to_owned(), offset, what: what.into() }
     }
 }

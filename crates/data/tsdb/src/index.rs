@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use model::varint::{ByteCursor, ReadError};
-use model::{LabelSet, TimestampMs};
+use model::{ErrorReason, LabelSet, TimestampMs};
 
 use crate::error::TsdbError;
 
@@ -134,7 +134,8 @@ impl BlockIndex {
         let mut symbols = Vec::with_capacity(body.len());
         for _ in 0..count {
             starts.push(symbols.len() as u32);
-            let symbol = cursor.text().map_err(|error| self.corrupt(at + 8, error.to_string()))?;
+            let symbol =
+                cursor.text().map_err(|error| self.corrupt(at + 8, ErrorReason::from_cause(error)))?;
             symbols.extend_from_slice(symbol.as_bytes());
         }
         starts.push(symbols.len() as u32);
@@ -156,7 +157,7 @@ impl BlockIndex {
         Ok(bytes)
     }
 
-    pub(crate) fn corrupt(&self, offset: u64, what: impl Into<String>) -> TsdbError {
+    pub(crate) fn corrupt(&self, offset: u64, what: impl Into<ErrorReason>) -> TsdbError {
         TsdbError::corrupt(&self.path, offset, what)
     }
 
@@ -166,7 +167,8 @@ impl BlockIndex {
     }
 
     fn parse(&self, at: u64, bytes: &[u8]) -> Result<SeriesEntry, TsdbError> {
-        let to_error = |error: ReadError| self.corrupt(at, format!("a series is malformed: {error}"));
+        let to_error =
+            |error: ReadError| self.corrupt(at, ErrorReason::with_context("a series is malformed", error));
         let mut cursor = ByteCursor::new(bytes);
         let count = cursor.count(2).map_err(to_error)?;
         let mut pairs = Vec::with_capacity(count);
@@ -179,7 +181,8 @@ impl BlockIndex {
             };
             pairs.push((symbol(name)?, symbol(value)?));
         }
-        let labels = LabelSet::from_sorted(pairs).map_err(|error| self.corrupt(at, error.to_string()))?;
+        let labels =
+            LabelSet::from_sorted(pairs).map_err(|error| self.corrupt(at, ErrorReason::from_cause(error)))?;
         let chunks = parse_chunks(&mut cursor).map_err(to_error)?;
         cursor.finish().map_err(to_error)?;
         Ok(SeriesEntry { reference: at / SERIES_ALIGN, labels, chunks })
@@ -256,7 +259,7 @@ impl<'a> IndexReader<'a> {
         let limit = index.series.1;
         let head = self.bytes(at, LENGTH_BYTES_MAX.min((limit - at) as usize))?;
         let mut cursor = ByteCursor::new(head);
-        let length = cursor.unsigned().map_err(|error| index.corrupt(at, error.to_string()))?;
+        let length = cursor.unsigned().map_err(|error| index.corrupt(at, ErrorReason::from_cause(error)))?;
         let begin = at + cursor.offset() as u64;
         if length == 0 {
             return Ok((None, begin));

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 
-use model::TimestampMs;
+use model::{ErrorReason, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::error::TsdbError;
@@ -129,7 +129,8 @@ impl TsdbMeta {
     /// [`TsdbError::Corrupt`] when they are not a block's description; [`TsdbError::Unsupported`] for another version.
     pub fn parse(path: &Path, bytes: &[u8]) -> Result<Self, TsdbError> {
         let meta: Self = serde_json::from_slice(bytes).map_err(|error| {
-            TsdbError::corrupt(path, 0, format!("line {} column {}: {error}", error.line(), error.column()))
+            let position = format!("line {} column {}", error.line(), error.column());
+            TsdbError::corrupt(path, 0, ErrorReason::with_context(position, error))
         })?;
         if meta.version != VERSION {
             let what = format!("block version {} is not supported, only {VERSION}", meta.version);

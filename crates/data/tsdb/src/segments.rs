@@ -8,6 +8,7 @@ use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use model::ErrorReason;
 use model::varint::{ByteCursor, push_unsigned};
 
 use crate::chunk::TsdbChunk;
@@ -99,12 +100,12 @@ impl<'a> ChunkReader<'a> {
         }
         let head = self.bytes(segment, offset, LENGTH_BYTES_MAX.min((size - offset) as usize))?;
         let mut cursor = ByteCursor::new(head);
-        let length = cursor.u32().map_err(|error| location.corrupt(&error.to_string()))? as usize;
+        let length = cursor.u32().map_err(|error| location.corrupt(ErrorReason::from_cause(error)))? as usize;
         let begin = offset + cursor.offset() as u64;
         let whole = 1 + length + CRC_BYTES;
         if length > CHUNK_BYTES_MAX {
             return Err(
-                location.corrupt(&format!("a chunk of {length} bytes, at most {CHUNK_BYTES_MAX} are read"))
+                location.corrupt(format!("a chunk of {length} bytes, at most {CHUNK_BYTES_MAX} are read"))
             );
         }
         if begin + whole as u64 > *size {
@@ -144,7 +145,7 @@ pub(crate) struct ChunkLocation<'a> {
 }
 
 impl ChunkLocation<'_> {
-    pub(crate) fn corrupt(&self, what: &str) -> TsdbError {
+    pub(crate) fn corrupt(&self, what: impl Into<ErrorReason>) -> TsdbError {
         TsdbError::corrupt(self.path, self.offset, what)
     }
 
@@ -154,7 +155,7 @@ impl ChunkLocation<'_> {
                 path: self.path.to_owned(),
                 what: format!("{error} (offset {})", self.offset),
             },
-            _ => self.corrupt(&error.to_string()),
+            _ => self.corrupt(ErrorReason::from_cause(error.clone())),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use model::varint::ByteCursor;
-use model::{Samples, TimeRange};
+use model::{ErrorReason, Samples, TimeRange};
 
 use crate::error::TsdbError;
 
@@ -57,7 +57,8 @@ impl BlockTombstones {
             let at = HEADER_BYTES + cursor.offset();
             let mut read = || Ok((cursor.unsigned()?, cursor.signed()?, cursor.signed()?));
             let read: Result<_, model::varint::ReadError> = read();
-            let (series, start_ms, end_ms) = read.map_err(|error| corrupt(at, &error.to_string()))?;
+            let (series, start_ms, end_ms) =
+                read.map_err(|error| TsdbError::corrupt(path, at as u64, ErrorReason::from_cause(error)))?;
             by_series.entry(series).or_default().push(TimeRange::from_ms(start_ms, end_ms));
         }
         Ok(Self { by_series })

@@ -3,6 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
+use model::ErrorReason;
+
 /// An error of the log engine, with its location.
 ///
 /// It can be cloned, since one failure of the disk fails many waiting commands.
@@ -27,7 +29,8 @@ pub enum WalError {
         /// The byte offset in the segment.
         offset: u64,
         /// What was expected and what was found.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// Another process has locked the directory.
     #[error("{directory} is used by another process")]

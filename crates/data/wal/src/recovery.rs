@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use memchr::memmem;
+use model::ErrorReason;
 
 use crate::disk::Disk;
 use crate::error::WalError;
@@ -101,7 +102,7 @@ pub(crate) fn recover(
     recovered.groups = replay.finish().map_err(|gap| WalError::Corrupt {
         segment: oldest,
         offset: 0,
-        reason: gap.to_string(),
+        reason: ErrorReason::from_cause(gap),
     })?;
     Ok(recovered)
 }
@@ -111,7 +112,7 @@ fn check_names(epochs: &[(u64, &String)], durable_upto: u64, oldest_epoch: u64) 
     let missing = |epoch: u64| WalError::Corrupt {
         segment: crate::segment::segment_name(epoch),
         offset: 0,
-        reason: "the segment is missing".to_owned(),
+        reason: "the segment is missing".into(),
     };
     match epochs.first() {
         None if durable_upto > 0 => return Err(missing(oldest_epoch)),
@@ -133,7 +134,7 @@ fn open_segment(disk: &dyn Disk, name: &str, epoch: u64) -> Result<SegmentScan, 
     // A segment gets its name after its header is durable, so a bad header is damage, never a torn write.
     let header = SegmentHeader::decode(&bytes).filter(|header| header.epoch == epoch);
     let Some(header) = header else {
-        let reason = "the segment header is not valid".to_owned();
+        let reason = "the segment header is not valid".into();
         return Err(WalError::Corrupt { segment: name.to_owned(), offset: 0, reason });
     };
     let seed = seed_of(epoch, header.salt);
@@ -206,7 +207,7 @@ impl SegmentScan {
     }
 
     fn corrupt(&self, offset: usize, reason: String) -> WalError {
-        WalError::Corrupt { segment: self.segment.name(), offset: offset as u64, reason }
+        WalError::Corrupt { segment: self.segment.name(), offset: offset as u64, reason: reason.into() }
     }
 }
 

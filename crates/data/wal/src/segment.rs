@@ -55,8 +55,11 @@ impl RecordLocation {
         let mut bytes = vec![0; record_bytes(payload_bytes as usize)];
         let count =
             self.segment.file.read_at(&mut bytes, self.offset).map_err(WalError::io("read", &name))?;
-        let corrupt =
-            |reason: String| WalError::Corrupt { segment: name.clone(), offset: self.offset, reason };
+        let corrupt = |reason: String| WalError::Corrupt {
+            segment: name.clone(),
+            offset: self.offset,
+            reason: reason.into(),
+        };
         let Some((header, payload, _)) = RecordHeader::decode(&bytes[..count], self.segment.seed) else {
             return Err(corrupt(format!("the checksum of entry {index} does not match")));
         };

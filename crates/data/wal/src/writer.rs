@@ -395,8 +395,11 @@ impl LogWriter {
 
     /// Fails all waiting and future commands with the error.
     fn fail(&mut self, commands: Vec<QueuedCommand>, error: &WalError) {
-        let cause = std::error::Error::source(error).map(|cause| format!(": {cause}")).unwrap_or_default();
-        let reason = format!("{error}{cause}");
+        let reason = match error {
+            // Only this message leaves out its cause.
+            WalError::Io { source, .. } => format!("{error}: {source}"),
+            _ => error.to_string(),
+        };
         tracing::error!(error = %reason, "WAL has failed");
         self.queue.set_admission(AppendAdmission::Failed(reason.clone()));
         let waiting = commands.into_iter().chain(self.queue.take_all());

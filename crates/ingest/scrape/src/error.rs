@@ -4,6 +4,8 @@ mod causes;
 
 use std::fmt;
 
+use model::ErrorReason;
+
 pub(crate) use causes::{FamilyError, NumberError, ValueError};
 
 /// A parse error with its position. The message is Prometheus's where it has one.
@@ -13,7 +15,8 @@ pub struct ParseError {
     /// Position of the error.
     pub position: ParsePosition,
     /// What was expected and what was found.
-    pub message: String,
+    #[source]
+    pub message: ErrorReason,
 }
 
 /// Position in a body.

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 
 use model::labels::METRIC_NAME;
 use model::protobuf::{FieldError, MessageFields};
-use model::{LabelSetBuilder, TimestampMs};
+use model::{ErrorReason, LabelSetBuilder, TimestampMs};
 
 use crate::entry::{ExposedSample, ExpositionEntry, SampleExemplar};
 use crate::error::{ParseError, ParsePosition};
@@ -101,7 +101,7 @@ impl<'a> ProtobufReader<'a> {
                     return Err(self.error(too_many_labels()));
                 }
                 check_expansion(self.key_shared, self.parts.len())
-                    .map_err(|error| self.error(error.to_string()))?;
+                    .map_err(|error| self.error(ErrorReason::from_cause(error)))?;
                 return self.sample().map(Some);
             }
             if !self.read_family()? {
@@ -119,7 +119,7 @@ impl<'a> ProtobufReader<'a> {
         let Some(message) = message else { return Ok(false) };
         self.family = ProtobufFamily::read(message).map_err(|error| self.malformed(error))?;
         if self.family.has_metrics() {
-            self.family.check().map_err(|error| self.error(error.to_string()))?;
+            self.family.check().map_err(|error| self.error(ErrorReason::from_cause(error)))?;
             self.pending_metadata.extend([MetadataStep::Type, MetadataStep::Unit, MetadataStep::Help]);
             self.pending_metadata.retain(|meta| *meta != MetadataStep::Unit || !self.family.unit.is_empty());
         }
@@ -155,7 +155,7 @@ impl<'a> ProtobufReader<'a> {
         // No label begins with this byte, so keys are unique.
         self.key.push(part.name as u8);
         self.key.extend_from_slice(&part.bound.to_bits().to_le_bytes());
-        let value = part.value().map_err(|error| self.error(error.to_string()))?;
+        let value = part.value().map_err(|error| self.error(ErrorReason::from_cause(error)))?;
         let time_ms = (self.metric.time_ms != TimestampMs::ZERO).then_some(self.metric.time_ms);
         Ok(ExpositionEntry::Sample(ExposedSample { value, time_ms, start_ms: self.metric.start_ms }))
     }
@@ -204,10 +204,10 @@ impl<'a> ProtobufReader<'a> {
     }
 
     fn malformed(&self, error: FieldError) -> ParseError {
-        self.error(format!("not a protobuf of io.prometheus.client.MetricFamily: {error}"))
+        self.error(ErrorReason::with_context("not a protobuf of io.prometheus.client.MetricFamily", error))
     }
 
-    fn error(&self, message: String) -> ParseError {
-        ParseError { position: ParsePosition::Byte(self.family_start), message }
+    fn error(&self, message: impl Into<ErrorReason>) -> ParseError {
+        ParseError { position: ParsePosition::Byte(self.family_start), message: message.into() }
     }
 }

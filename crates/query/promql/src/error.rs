@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::ErrorKind;
+use model::{ErrorKind, ErrorReason};
 use storage::{MemoryError, StorageError};
 
 /// A syntax or type error, with its position.
@@ -10,7 +10,8 @@ use storage::{MemoryError, StorageError};
 #[error("{}: parse error: {message}", location(*.line, *.column))]
 pub struct ParseError {
     /// What was found and what was expected.
-    pub message: String,
+    #[source]
+    pub message: ErrorReason,
     /// Line of the position, counted from 1; 0 for an empty text.
     pub line: usize,
     /// Byte in the line, counted from 1.
@@ -19,7 +20,7 @@ pub struct ParseError {
 
 impl ParseError {
     /// Creates an error for a byte offset of a query's text.
-    pub(crate) fn at(query: &str, offset: u32, message: impl Into<String>) -> Self {
+    pub(crate) fn at(query: &str, offset: u32, message: impl Into<ErrorReason>) -> Self {
         let (line, column) = if query.is_empty() { (0, 0) } else { position(query, offset) };
         Self { message: message.into(), line, column }
     }

@@ -18,7 +18,7 @@ pub(crate) mod text;
 mod token;
 
 use lexer::QueryLexer;
-use model::Matcher;
+use model::{ErrorReason, Matcher};
 use token::{QueryToken, TokenKind};
 
 use crate::ast::{Expr, ExprNode, NodeId, NodeKind, PositionRange, VectorMatching};
@@ -209,7 +209,7 @@ impl<'a> QueryParser<'a> {
         &self.query[span.start as usize..span.end as usize]
     }
 
-    fn fail<T>(&self, span: PositionRange, message: impl Into<String>) -> Result<T, ParseError> {
+    fn fail<T>(&self, span: PositionRange, message: impl Into<ErrorReason>) -> Result<T, ParseError> {
         Err(ParseError::at(self.query, span.start, message))
     }
 

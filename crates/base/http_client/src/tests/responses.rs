@@ -169,8 +169,21 @@ async fn a_large_body_comes_in_small_parts_even_after_large_headers() {
     assert_eq!(response.header("set-cookie").len(), cookie.len());
     let mut received: Vec<u8> = Vec::new();
     while let Some(part) = response.chunk().await.expect("a whole body") {
-        assert!(part.len() <= 16 << 10, "the buffer has grown to {} bytes", part.len());
+        assert!(part.len() < 16 << 10, "the buffer has grown to {} bytes", part.len());
         received.extend_from_slice(&part);
     }
     assert!(received == body.as_bytes());
+}
+
+#[tokio::test]
+async fn a_malformed_response_keeps_its_cause() {
+    use std::error::Error as _;
+
+    let url = serve_once(b"not HTTP\r\n\r\n".to_vec()).await;
+    let request =
+        HttpRequestHead { method: Method::GET, url: &url, headers: &HeaderMap::new(), body: Bytes::new() };
+    let error = session().send(request).await.expect_err("no response");
+    let reason = error.source().expect("a reason");
+    assert!(reason.source().expect("a cause").is::<hyper::Error>(), "{error:?}");
+    assert_eq!(service::chain(&error), error.to_string());
 }

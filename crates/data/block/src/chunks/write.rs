@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use model::ErrorReason;
 use parquet::basic::{Compression, Encoding, Repetition, Type as PhysicalType, ZstdLevel};
 use parquet::data_type::{ByteArray, ByteArrayType};
 use parquet::errors::{ParquetError, Result};
@@ -92,7 +93,7 @@ pub(crate) fn write<S: FileSink>(
     key_values: impl FnOnce() -> Vec<KeyValue>,
 ) -> std::result::Result<(S, WrittenChunks), BlockError> {
     write_file(sink, spool, level, columns, values, key_values)
-        .map_err(|e| BlockError::Encode { file: layout::CHUNKS_FILE, reason: e.to_string() })
+        .map_err(|e| BlockError::Encode { file: layout::CHUNKS_FILE, reason: ErrorReason::from_cause(e) })
 }
 
 fn write_file<S: FileSink>(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use model::ErrorReason;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer, IgnoredAny};
 
@@ -103,7 +104,7 @@ sections! {
 }
 
 fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<T, BlockError> {
-    let read = config::read_yaml(text).map_err(|error| config_error(error.to_string()))?;
+    let read = config::read_yaml(text).map_err(|error| config_error(ErrorReason::from_cause(error)))?;
     read.ok_or_else(|| config_error("the file is empty: write type and config"))
 }
 

@@ -6,7 +6,7 @@
 
 use hashbrown::HashMap;
 use model::labels::METRIC_NAME;
-use model::{BlockMeta, SortKey, SortRange};
+use model::{BlockMeta, ErrorReason, SortKey, SortRange};
 
 use crate::error::{BlockError, IndexError};
 use crate::location::ObjectLocation;
@@ -72,8 +72,9 @@ pub async fn split(
     let bounds = |meta: &BlockMeta| [meta.sort_range.start.clone(), meta.sort_range.end.clone()];
     let known: Vec<SortKey> = inputs.iter().flat_map(bounds).flatten().collect();
     let cuts = tokio::task::spawn_blocking(move || series.sorted().cuts(&known, limits));
-    let cuts =
-        cuts.await.map_err(|e| BlockError::Task { object: "labels".to_owned(), reason: e.to_string() })?;
+    let cuts = cuts
+        .await
+        .map_err(|e| BlockError::Task { object: "labels".to_owned(), reason: ErrorReason::from_cause(e) })?;
     let mut bounds = vec![all.start];
     bounds.extend(cuts.into_iter().map(Some));
     bounds.push(all.end);
@@ -95,7 +96,7 @@ async fn add(
         series.add(&meta, &file)?;
         Ok(series)
     });
-    added.await.map_err(|e| BlockError::Task { object: key, reason: e.to_string() })?
+    added.await.map_err(|e| BlockError::Task { object: key, reason: ErrorReason::from_cause(e) })?
 }
 
 /// One series of some input.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chunk::{ChunkError, EncodedChunk};
-use model::{BlockId, BlockRange, LabelSet, Samples, TimestampMs};
+use model::{BlockId, BlockRange, ErrorCause, LabelSet, Samples, TimestampMs};
 use tokio::sync::mpsc;
 
 use super::rows::OutputRows;
@@ -116,7 +116,7 @@ impl MergeWork {
         let (file, written) = written?;
         if row != order.len() {
             let reason = format!("{row} of {} series were read", order.len());
-            return Err(BlockError::Encode { file: layout::CHUNKS_FILE, reason });
+            return Err(BlockError::Encode { file: layout::CHUNKS_FILE, reason: reason.into() });
         }
         let kept = kept.into_inner();
         table.keep_only(&kept.series);
@@ -161,13 +161,13 @@ impl MergeWork {
                 columns.iter().any(|(_, chunks)| read(chunks).is_err())
             };
             let damaged = parts.iter().find(is_damaged);
-            self.bad_series(labels, damaged.unwrap_or(&parts[0]).0, error.to_string())
+            self.bad_series(labels, damaged.unwrap_or(&parts[0]).0, error)
         })?;
         let Some((ValueSpan { first_ms, last_ms, samples }, values)) = made else { return Ok(None) };
         let samples = i32::try_from(samples).map_err(|_| BlockError::InvalidInput {
             block: self.spec.id,
             series: labels.to_string(),
-            reason: format!("has {samples} samples, at most {} can be stored", i32::MAX),
+            reason: format!("has {samples} samples, at most {} can be stored", i32::MAX).into(),
         })?;
         let kinds = i32::from(kinds);
         Ok(Some((SeriesRow { kinds, first_ms, last_ms, samples }, values)))
@@ -183,7 +183,7 @@ impl MergeWork {
             let had_any = columns.iter().any(|(_, chunks)| !chunks.is_empty());
             for (_, chunks) in columns.iter_mut() {
                 let left = chunk::without(std::mem::take(chunks), &erased);
-                *chunks = left.map_err(|error| self.bad_series(labels, *input, error.to_string()))?;
+                *chunks = left.map_err(|error| self.bad_series(labels, *input, error))?;
             }
             // No chunk at all is damage, which the merge finds.
             if had_any && columns.iter().all(|(_, chunks)| chunks.is_empty()) {
@@ -195,7 +195,7 @@ impl MergeWork {
     }
 
     /// Returns the error for a series whose samples in an input block are corrupt.
-    fn bad_series(&self, labels: &LabelSet, input: u16, reason: String) -> BlockError {
+    fn bad_series(&self, labels: &LabelSet, input: u16, reason: impl Into<ErrorCause>) -> BlockError {
         let block = self.inputs[input as usize];
         let source = BlockError::corrupt(
             layout::object_keys(block).1,
@@ -214,7 +214,7 @@ impl MergeWork {
             };
             let mut all = columns.iter().flat_map(|(_, chunks)| chunks).peekable();
             if all.peek().is_none() || !all.all(is_within) {
-                let reason = "no chunk, or one outside of the block's range".to_owned();
+                let reason = "no chunk, or one outside of the block's range";
                 return Err(self.bad_series(labels, *input, reason));
             }
         }

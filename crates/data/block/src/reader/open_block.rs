@@ -161,7 +161,7 @@ impl OpenBlock {
         intervals::view(aggregate, columns).map_err(|e| {
             let labels =
                 self.row_labels()(row).map_or_else(|_| format!("of row {row}"), |labels| labels.to_string());
-            BlockError::corrupt(&self.meta.chunks_object.key, ObjectLocation::Series(labels), e.to_string())
+            BlockError::corrupt(&self.meta.chunks_object.key, ObjectLocation::Series(labels), e)
         })
     }
 

@@ -279,6 +279,9 @@ async fn every_flipped_byte_of_both_objects_is_an_error_or_does_not_matter() {
         assert!(
             matches!(&error, BlockError::Corrupt { object, .. } if *object == built.meta.series_object.key)
         );
+        let reason = std::error::Error::source(&error).expect("a reason");
+        assert!(reason.source().expect("a cause").is::<crate::error::FileError>(), "{error:?}");
+        assert_eq!(service::chain(&error), error.to_string());
     }
     let mut harmless = Vec::new();
     for position in 0..built.chunks_bytes.len() {

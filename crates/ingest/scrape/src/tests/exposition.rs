@@ -380,7 +380,7 @@ fn malformed_openmetrics_lines() {
     ];
     for (body, expected) in cases {
         let error = read(ExpositionFormat::OpenMetrics, body.as_bytes()).expect_err(body);
-        assert_eq!(error.message, expected, "{body:?}");
+        assert_eq!(error.message.as_str(), expected, "{body:?}");
     }
     let error = read(ExpositionFormat::OpenMetrics, b"a 1\nb 2\nc\n# EOF\n").expect_err("line 3");
     assert_eq!(error.position, ParsePosition::Line(3));

@@ -36,7 +36,7 @@ impl<'a> TextReader<'a> {
                 TextToken::Eof => return Err(self.no_end_mark()),
                 TextToken::EofWord if self.lex() == TextToken::Eof => return Ok(None),
                 TextToken::EofWord => {
-                    return Err(self.cursor.error("unexpected data after # EOF".to_owned()));
+                    return Err(self.cursor.error("unexpected data after # EOF"));
                 }
                 TextToken::Linebreak => continue,
                 token @ (TextToken::Help | TextToken::Type | TextToken::Unit) => self.metadata(token)?,
@@ -87,7 +87,7 @@ impl<'a> TextReader<'a> {
     }
 
     fn no_end_mark(&self) -> ParseError {
-        self.cursor.error("data does not end with # EOF".to_owned())
+        self.cursor.error("data does not end with # EOF")
     }
 
     fn metadata(&mut self, kind: TextToken) -> Result<ExpositionEntry<'a>, ParseError> {

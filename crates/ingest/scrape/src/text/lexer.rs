@@ -6,6 +6,8 @@
 
 use std::borrow::Cow;
 
+use model::{ErrorCause, ErrorReason};
+
 use super::{ByteSpan, unescape};
 use crate::error::{ParseError, ParsePosition};
 use crate::quote::{DISPLAYED_BYTES_MAX, quote};
@@ -204,16 +206,18 @@ impl<'a> LexerCursor<'a> {
     }
 
     /// Creates an error that shows what was read of the entry.
-    pub(super) fn while_parsing(&self, message: impl std::fmt::Display) -> ParseError {
-        self.error(format!("{message} while parsing: {}", self.printed(self.entry, self.at)))
+    pub(super) fn while_parsing(&self, cause: impl Into<ErrorCause>) -> ParseError {
+        let cause: ErrorCause = cause.into();
+        let text = format!("{cause} while parsing: {}", self.printed(self.entry, self.at));
+        self.error(ErrorReason::new(text, cause))
     }
 
     /// Creates an error at the line of the entry.
-    pub(super) fn error(&self, message: String) -> ParseError {
+    pub(super) fn error(&self, message: impl Into<ErrorReason>) -> ParseError {
         let before = &self.bytes[..self.entry.min(self.bytes.len())];
         ParseError {
             position: ParsePosition::Line(memchr::memchr_iter(b'\n', before).count() as u64 + 1),
-            message,
+            message: message.into(),
         }
     }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use model::labels::METRIC_NAME;
 use model::samples::SampleValue;
-use model::{FloatHistogram, LabelSetBuilder, MetricType, TimestampMs};
+use model::{ErrorReason, FloatHistogram, LabelSetBuilder, MetricType, TimestampMs};
 
 use super::lexer::{LexerCursor, LexerState, QuotedText, TextToken, first_repeated};
 use super::{ByteSpan, unescape};
@@ -192,7 +192,7 @@ impl<'a> OpenMetrics2Reader<'a> {
     }
 
     fn no_end_mark(&self) -> ParseError {
-        self.cursor.error("data does not end with # EOF".to_owned())
+        self.cursor.error("data does not end with # EOF")
     }
 
     /// Consumes a text if it comes next.
@@ -208,11 +208,11 @@ impl<'a> OpenMetrics2Reader<'a> {
         if self.take(b"# EOF") {
             return match self.cursor.rest() {
                 b"" | b"\n" => Ok(None),
-                _ => Err(self.cursor.error("unexpected data after # EOF".to_owned())),
+                _ => Err(self.cursor.error("unexpected data after # EOF")),
             };
         }
         let Some((_, word)) = WORDS.into_iter().find(|(text, _)| self.take(text)) else {
-            return Err(self.cursor.error("expected HELP, TYPE, UNIT or EOF behind \"# \"".to_owned()));
+            return Err(self.cursor.error("expected HELP, TYPE, UNIT or EOF behind \"# \""));
         };
         let name = self.metric_name()?;
         self.enter_family(name);
@@ -227,7 +227,7 @@ impl<'a> OpenMetrics2Reader<'a> {
             return Err(self.no_end_mark());
         }
         if text.ends_with(b"\r") {
-            return Err(self.cursor.error("a line ends with a carriage return".to_owned()));
+            return Err(self.cursor.error("a line ends with a carriage return"));
         }
         let text = std::str::from_utf8(text)
             .map_err(|_| self.cursor.error(format!("invalid UTF-8 text: {}", quote(text))))?;
@@ -252,7 +252,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         let error = || self.cursor.error(format!("invalid metric type {}", quote(text.as_bytes())));
         let metric_type = metric_type.ok_or_else(error)?;
         if metric_type == MetricType::Info && !self.family.name.ends_with(b"_info") {
-            return Err(self.cursor.error("the name of a family of type info ends with _info".to_owned()));
+            return Err(self.cursor.error("the name of a family of type info ends with _info"));
         }
         self.family.metric_type = metric_type;
         Ok(metric_type)
@@ -329,10 +329,10 @@ impl<'a> OpenMetrics2Reader<'a> {
             let composite = CompositeValue::read(&mut self.cursor, self.family.metric_type)?;
             self.read_rest()?;
             let parts = composite.into_parts(self.family.metric_type, self.histograms);
-            self.parts = parts.map_err(|error| self.cursor.error(error.to_string()))?;
+            self.parts = parts.map_err(|error| self.cursor.error(ErrorReason::from_cause(error)))?;
             let key_bytes = self.series.end - self.series.start;
             check_expansion(key_bytes, self.parts.len())
-                .map_err(|error| self.cursor.error(error.to_string()))?;
+                .map_err(|error| self.cursor.error(ErrorReason::from_cause(error)))?;
         } else {
             let value = self.number()?;
             self.check_value(value).map_err(|error| self.cursor.while_parsing(error))?;

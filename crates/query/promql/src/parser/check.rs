@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use model::Matcher;
 use model::labels::{METRIC_NAME, quote};
+use model::{ErrorReason, Matcher};
 
 use crate::ast::{
     AggregateExpr, AggregateOp, BinaryExpr, Expr, ExprNode, MatchCardinality, NodeId, NodeKind,
@@ -52,7 +52,7 @@ struct TypeChecker<'a> {
 }
 
 impl TypeChecker<'_> {
-    fn fail<T>(&self, span: PositionRange, message: impl Into<String>) -> Result<T, ParseError> {
+    fn fail<T>(&self, span: PositionRange, message: impl Into<ErrorReason>) -> Result<T, ParseError> {
         Err(ParseError::at(self.query, span.start, message))
     }
 

@@ -1,5 +1,7 @@
 //! Durations: constants, and arithmetic inside brackets and after `offset`.
 
+use model::ErrorReason;
+
 use super::QueryParser;
 use super::token::{Keyword, TokenKind};
 use crate::ast::{BinaryOp, DurationError, DurationExpr, DurationOp, DurationSpec, UnaryOp, is_in_range};
@@ -40,9 +42,11 @@ impl QueryParser<'_> {
         let mut expr = DurationExpr::default();
         self.duration(&mut expr, 0, context)?;
         self.readable()?;
-        let spec = expr.into_spec().or_else(|error| self.fail(start, error.to_string()))?;
+        let spec = expr.into_spec().or_else(|error| self.fail(start, ErrorReason::from_cause(error)))?;
         match spec {
-            DurationSpec::Constant(ms) if ms <= 0 => self.fail(start, DurationError::NotPositive.to_string()),
+            DurationSpec::Constant(ms) if ms <= 0 => {
+                self.fail(start, ErrorReason::from_cause(DurationError::NotPositive))
+            }
             spec => Ok(spec),
         }
     }
@@ -65,7 +69,7 @@ impl QueryParser<'_> {
             self.duration_operand(&mut expr, DurationContext::Offset)?;
             expr.sign(sign);
         }
-        expr.into_spec().or_else(|error| self.fail(start, error.to_string()))
+        expr.into_spec().or_else(|error| self.fail(start, ErrorReason::from_cause(error)))
     }
 
     fn duration_sign(&mut self) -> Option<UnaryOp> {
@@ -119,9 +123,11 @@ impl QueryParser<'_> {
             {
                 match duration_op {
                     DurationOp::Div => {
-                        return self.fail(span, DurationError::DivisionByZero.to_string());
+                        return self.fail(span, ErrorReason::from_cause(DurationError::DivisionByZero));
                     }
-                    DurationOp::Mod => return self.fail(span, DurationError::ModuloByZero.to_string()),
+                    DurationOp::Mod => {
+                        return self.fail(span, ErrorReason::from_cause(DurationError::ModuloByZero));
+                    }
                     _ => {}
                 }
             }
@@ -140,7 +146,7 @@ impl QueryParser<'_> {
                 let span = self.token.span;
                 let seconds = self.number()?;
                 if !is_in_range(seconds) {
-                    return self.fail(span, DurationError::OutOfRange.to_string());
+                    return self.fail(span, ErrorReason::from_cause(DurationError::OutOfRange));
                 }
                 let is_number = kind == TokenKind::Number;
                 expr.ops.push(if is_number {

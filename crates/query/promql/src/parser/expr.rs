@@ -1,5 +1,7 @@
 //! Expressions: operators by precedence, and their operands.
 
+use model::ErrorReason;
+
 use super::text;
 use super::token::{Keyword, TokenKind};
 use super::{FeatureGate, QueryParser};
@@ -121,7 +123,7 @@ impl QueryParser<'_> {
             TokenKind::Number => text::parse_number(self.text(token.span)),
             _ => text::parse_duration(self.text(token.span)),
         };
-        let value = value.or_else(|error| self.fail(token.span, error.to_string()))?;
+        let value = value.or_else(|error| self.fail(token.span, ErrorReason::from_cause(error)))?;
         self.advance();
         Ok(value)
     }

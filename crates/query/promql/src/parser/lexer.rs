@@ -5,6 +5,8 @@
 //! meanings for words and colons. The lexer keeps the count of open parentheses, so an unclosed one is reported
 //! at the end of the text. Linear time: no token is read twice.
 
+use model::ErrorReason;
+
 use super::FeatureGate;
 use super::token::{Keyword, QueryToken, TokenKind};
 use crate::ast::{BinaryOp, PositionRange};
@@ -78,7 +80,7 @@ impl<'a> QueryLexer<'a> {
         self.offset - start
     }
 
-    fn fail<T>(&self, offset: usize, message: impl Into<String>) -> Result<T, ParseError> {
+    fn fail<T>(&self, offset: usize, message: impl Into<ErrorReason>) -> Result<T, ParseError> {
         Err(ParseError::at(self.query, offset as u32, message))
     }
 
@@ -321,8 +323,9 @@ impl<'a> QueryLexer<'a> {
             match self.peek() {
                 Some(b'\\') => {
                     self.offset += 1;
-                    super::text::check_escape(self.query, &mut self.offset, quote)
-                        .map_err(|error| ParseError::at(self.query, start as u32, error.to_string()))?;
+                    super::text::check_escape(self.query, &mut self.offset, quote).map_err(|error| {
+                        ParseError::at(self.query, start as u32, ErrorReason::from_cause(error))
+                    })?;
                 }
                 None | Some(b'\n') => return self.fail(start, "unterminated quoted string"),
                 Some(byte) => {

@@ -1,7 +1,7 @@
 //! Selectors: a metric's name, matchers in braces.
 
 use model::labels::METRIC_NAME;
-use model::{MatchOp, Matcher, RegexpError};
+use model::{ErrorReason, MatchOp, Matcher, RegexpError};
 
 use super::text;
 use super::token::{QueryToken, TokenKind};
@@ -85,7 +85,7 @@ impl QueryParser<'_> {
                 .and_then(|pattern| Matcher::new(op, name, pattern)),
             _ => Matcher::new(op, name, self.utf8(self.token)?),
         };
-        let matcher = matcher.or_else(|error| self.fail(label.span, error.to_string()))?;
+        let matcher = matcher.or_else(|error| self.fail(label.span, ErrorReason::from_cause(error)))?;
         self.pattern_bytes += matcher.pattern_size_bytes();
         if self.pattern_bytes > PATTERN_BYTES_MAX {
             let most = PATTERN_BYTES_MAX >> 20;
