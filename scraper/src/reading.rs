@@ -9,12 +9,13 @@ use scrape::classic::{ClassicPart, whole_labels};
 use scrape::{
     ExposedSample, ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, SampleExemplar,
 };
-use writer::{AppendData, HandleExemplar, HandleSample, SeriesHandle, WideValue};
+use writer::{AppendData, HandleExemplar, HandleSample, SeriesHandle, TextSharing, WideValue};
 
 use crate::ScraperError;
 use crate::collect::{ScrapeCounts, TargetMemory};
 use crate::conversion::{ConvertedHistogram, ConvertedSeries, HistogramAssembly, HistogramPart};
 use crate::labelling::series_labels;
+use crate::report::REPORT_SAMPLES_MAX;
 use crate::series_cache::{LineId, LineOccurrence, LineSeries};
 use crate::target::ScrapeTarget;
 
@@ -27,6 +28,8 @@ pub(crate) const VALUE_BYTES_MAX: usize = 256 << 20;
 const LOOK_WORK_BYTES: usize = 256 << 10;
 /// The work that any entry counts as, so that at most 4,096 lie between two checks.
 const ENTRY_WORK_BYTES: usize = 64;
+/// Lines with longer keys are always parsed. The expected key is copied for each entry before its line, however short that entry is.
+const EXPECTED_KEY_BYTES_MAX: usize = 4096;
 
 /// State while reading one body.
 pub(crate) struct BodyReader<'a> {
@@ -39,6 +42,7 @@ pub(crate) struct BodyReader<'a> {
     /// Name of the family in the last `TYPE` line, if it is a classic histogram to be converted.
     converted: String,
     conversion: HistogramAssembly,
+    sharing: TextSharing,
     /// What is left of [`VALUE_BYTES_MAX`].
     value_bytes_left: usize,
 }
@@ -53,13 +57,14 @@ impl<'a> BodyReader<'a> {
             counts: ScrapeCounts::default(),
             converted: String::new(),
             conversion: HistogramAssembly::default(),
+            sharing: TextSharing::new(&target.labels),
             value_bytes_left: VALUE_BYTES_MAX,
         }
     }
 
     /// Reads a complete body. After an error the counts include everything before it.
     pub(crate) fn read(&mut self, format: ExpositionFormat, body: &[u8]) -> Result<(), ScraperError> {
-        self.collected.samples.reserve(self.known.series.len());
+        self.collected.samples.reserve(self.known.series.len() + REPORT_SAMPLES_MAX);
         let histograms = match &self.target.histograms {
             rules if !rules.native => HistogramForm::Classic,
             rules if rules.always_classic => HistogramForm::Both,
@@ -68,6 +73,7 @@ impl<'a> BodyReader<'a> {
         let mut parser = ExpositionParser::new(format, histograms, body);
         let began = Instant::now();
         let mut work_bytes = 0;
+        let mut expected_key = Vec::new();
         loop {
             work_bytes += ENTRY_WORK_BYTES;
             if work_bytes >= LOOK_WORK_BYTES {
@@ -76,10 +82,7 @@ impl<'a> BodyReader<'a> {
                     return Err(ScraperError::TooSlow);
                 }
             }
-            let expected = self.known.series.expected();
-            if let Some((line, sample)) =
-                expected.and_then(|(id, key)| Some((id, parser.next_sample_of(key)?)))
-            {
+            if let Some((line, sample)) = self.read_expected(&mut parser, &mut expected_key) {
                 self.add(line, sample, Vec::new())?;
                 continue;
             }
@@ -99,6 +102,24 @@ impl<'a> BodyReader<'a> {
         self.finish_conversion()?;
         let limit = self.target.job.limits.samples;
         if limit > 0 && self.counts.kept > limit { Err(ScraperError::SampleLimit) } else { Ok(()) }
+    }
+
+    /// Reads the next entry if it is a plain sample of the line that followed in the last scrape. `key` is a buffer to reuse.
+    #[inline]
+    fn read_expected(
+        &self,
+        parser: &mut ExpositionParser<'_>,
+        key: &mut Vec<u8>,
+    ) -> Option<(LineId, ExposedSample)> {
+        let (line, parts) = self.known.series.expected()?;
+        if parts.iter().map(|part| part.len()).sum::<usize>() > EXPECTED_KEY_BYTES_MAX {
+            return None;
+        }
+        key.clear();
+        for part in parts {
+            key.extend_from_slice(part);
+        }
+        Some((line, parser.next_sample_of(key)?))
     }
 
     fn note(&mut self, entry: &ExpositionEntry<'_>) {
@@ -146,16 +167,16 @@ impl<'a> BodyReader<'a> {
 
     /// Makes the handle of a new series from its exposed labels; `None` if metric relabelling drops it.
     fn make_handle(
-        &self,
+        &mut self,
         exposed: LabelSetBuilder,
         key: &[u8],
     ) -> Result<Option<SeriesHandle>, ScraperError> {
         let labels = series_labels(exposed, self.target)?;
-        Ok(labels.map(|labels| SeriesHandle::scraped(&labels, key, &self.target.labels)))
+        Ok(labels.map(|labels| SeriesHandle::scraped(&labels, key, &mut self.sharing)))
     }
 
     /// Returns which part of a converted histogram a new series is, if any.
-    fn part(&self, labels: &LabelSetBuilder) -> Result<Option<Arc<HistogramPart>>, ScraperError> {
+    fn part(&mut self, labels: &LabelSetBuilder) -> Result<Option<Arc<HistogramPart>>, ScraperError> {
         if self.converted.is_empty() {
             return Ok(None);
         }
@@ -376,6 +397,32 @@ mod tests {
         known.series.end_good();
         known.series.begin();
         let (_, key) = known.series.expected().expect("the line is cached");
-        assert!(std::ptr::eq(key, series.key()), "the cache has no copy of the key");
+        assert!(std::ptr::eq(key[1], series.key_parts()[1]), "the cache has no copy of the key");
+    }
+
+    #[test]
+    fn similar_series_share_their_keys_and_are_recognised_in_any_order() {
+        let (target, mut known) = target();
+        let pod = "p".repeat(60);
+        let mut scrape = |numbers: Vec<u32>| {
+            let lines: Vec<String> =
+                numbers.iter().map(|n| format!("m{{n=\"{n}\",pod=\"{pod}\"}} {n}\n")).collect();
+            let body = lines.concat();
+            let mut reader = BodyReader::new(&target, TimestampMs(1), &mut known);
+            reader.read(ExpositionFormat::Text, body.as_bytes()).expect("a valid body");
+            assert_eq!(reader.collected.samples.len(), numbers.len());
+            for sample in &reader.collected.samples {
+                assert_eq!(sample.series.labels().get("n").parse::<f64>(), Ok(sample.value));
+                assert!(sample.value < 1.0 || sample.series.key_parts()[1].len() <= 2);
+            }
+            let added = reader.counts.added;
+            let vanished = known.series.end_good().len();
+            known.series.begin();
+            (added, vanished)
+        };
+        assert_eq!(scrape((0..100).collect()), (100, 0));
+        assert_eq!(scrape((0..100).collect()), (0, 0));
+        assert_eq!(scrape((90..100).rev().collect()), (0, 90));
+        assert_eq!(scrape(vec![95, 91, 99]), (0, 7));
     }
 }

@@ -8,6 +8,9 @@ use crate::collect::ScrapeCounts;
 use crate::status::TargetHealth;
 use crate::target::ScrapeTarget;
 
+/// The most samples that a report adds to its scrape.
+pub(crate) const REPORT_SAMPLES_MAX: usize = 8;
+
 /// Handles of a target's report series.
 pub(crate) struct ReportSeries {
     up: SeriesHandle,

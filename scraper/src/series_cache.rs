@@ -117,23 +117,22 @@ impl SeriesCache {
         self.index.len()
     }
 
-    /// Returns the line that followed in the last scrape, with its key.
+    /// Returns the line that followed in the last scrape, with the parts of its key.
     #[inline]
-    pub(crate) fn expected(&self) -> Option<(LineId, &[u8])> {
+    pub(crate) fn expected(&self) -> Option<(LineId, [&[u8]; 3])> {
         let id = self.lines.get(self.last.0 as usize).map_or(self.first, |last| last.next);
         let line = self.lines.get(id.0 as usize)?;
-        let key = line.content.key();
-        (!key.is_empty()).then_some((id, key))
+        (line.content.key_bytes() > 0).then(|| (id, line.content.key_parts()))
     }
 
     /// Finds a line by its key.
     pub(crate) fn find(&self, key: &[u8]) -> Option<LineId> {
-        if let Some((id, expected)) = self.expected()
-            && expected == key
+        let is_it = |id: &LineId| self.lines[id.0 as usize].content.has_key(key);
+        if let Some((id, _)) = self.expected()
+            && is_it(&id)
         {
             return Some(id);
         }
-        let is_it = |id: &LineId| self.lines[id.0 as usize].content.key() == key;
         self.index.find(self.hasher.hash_one(key), is_it).copied()
     }
 
@@ -176,9 +175,8 @@ impl SeriesCache {
         };
         let lines = &self.lines;
         let hasher = &self.hasher;
-        self.index.insert_unique(hasher.hash_one(key), id, |id| {
-            hasher.hash_one(lines[id.0 as usize].content.key())
-        });
+        self.index
+            .insert_unique(hasher.hash_one(key), id, |id| lines[id.0 as usize].content.hash_key(hasher));
         id
     }
 
@@ -195,6 +193,10 @@ impl SeriesCache {
                 }
                 line.seen != scrape
             });
+        }
+        // Most targets never have more series than at first.
+        if self.good == NEVER {
+            self.lines.shrink_to_fit();
         }
         (self.good, self.marked) = (self.scrape, false);
         if !vanished.is_empty() {
@@ -250,7 +252,7 @@ impl SeriesCache {
                 continue;
             }
             let id = LineId(at as u32);
-            let entry = self.index.find_entry(self.hasher.hash_one(line.content.key()), |known| *known == id);
+            let entry = self.index.find_entry(line.content.hash_key(&self.hasher), |known| *known == id);
             entry.expect("each line is in the index").remove();
             self.share.give_back(budget_bytes(&line.content));
             line.content = LineContent::Free;
@@ -268,7 +270,7 @@ impl SeriesCache {
         self.lines.shrink_to_fit();
         let lines = &self.lines;
         let hasher = &self.hasher;
-        let hash = |id: &LineId| hasher.hash_one(lines[id.0 as usize].content.key());
+        let hash = |id: &LineId| lines[id.0 as usize].content.hash_key(hasher);
         self.index = HashTable::with_capacity(lines.len());
         for id in (0..lines.len() as u32).map(LineId) {
             self.index.insert_unique(hash(&id), id, hash);
@@ -291,12 +293,13 @@ impl SeriesCache {
 
 /// Returns a line's share of the memory for series. Its labels count in full, since a reload that adds `remote_write` unpacks them all.
 fn budget_bytes(content: &LineContent) -> usize {
-    LINE_BYTES + content.key().len() + content.series().map_or(0, SeriesHandle::labels_bytes)
+    LINE_BYTES + content.key_bytes() + content.series().map_or(0, SeriesHandle::labels_bytes)
 }
 
 #[cfg(test)]
 mod tests {
     use model::LabelSet;
+    use writer::TextSharing;
 
     use super::*;
 
@@ -306,7 +309,7 @@ mod tests {
 
     fn series(name: &str) -> SeriesHandle {
         let labels = LabelSet::from_pairs([("__name__", name.trim())]);
-        SeriesHandle::scraped(&labels, name.as_bytes(), &LabelSet::empty())
+        SeriesHandle::scraped(&labels, name.as_bytes(), &mut TextSharing::new(&LabelSet::empty()))
     }
 
     /// Scrapes lines, `!` before a name for a timestamp of its own, and returns the marked series' names.
@@ -382,7 +385,8 @@ mod tests {
             cache.begin();
             let mut count = 0;
             for line in lines.split(',') {
-                count += usize::from(cache.expected().is_some_and(|(_, key)| key == line.as_bytes()));
+                count +=
+                    usize::from(cache.expected().is_some_and(|(_, key)| key.concat() == line.as_bytes()));
                 let id = cache.find(line.as_bytes());
                 let id = id.unwrap_or_else(|| cache.insert(line.as_bytes(), LineSeries::default()));
                 cache.touch(id, false);
@@ -427,6 +431,6 @@ mod tests {
         let mut cache = unlimited();
         let many: Vec<String> = (0..1025).map(|number| format!("s{number}")).collect();
         scrape(&mut cache, &many.join(","), true);
-        assert!(cache.lines.capacity() * size_of::<CacheLine>() <= 45 * many.len());
+        assert!(cache.lines.capacity() * size_of::<CacheLine>() <= 40 * many.len());
     }
 }

@@ -1,5 +1,6 @@
 //! The key and the series of a cached line. The usual line is only a handle, which holds both.
 
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use writer::SeriesHandle;
@@ -32,7 +33,9 @@ pub(super) struct OtherLine {
 impl LineContent {
     pub(super) fn new(key: &[u8], meaning: LineSeries) -> Self {
         match meaning {
-            LineSeries { series: Some(series), part: None } if series.key() == key => Self::Series(series),
+            LineSeries { series: Some(series), part: None } if is_same_key(series.key_parts(), key) => {
+                Self::Series(series)
+            }
             meaning => Self::Other(Box::new(OtherLine { key: key.into(), meaning })),
         }
     }
@@ -42,12 +45,26 @@ impl LineContent {
     }
 
     #[inline]
-    pub(super) fn key(&self) -> &[u8] {
+    pub(super) fn key_parts(&self) -> [&[u8]; 3] {
         match self {
-            Self::Free => &[],
-            Self::Series(series) => series.key(),
-            Self::Other(other) => &other.key,
+            Self::Free => [&[], &[], &[]],
+            Self::Series(series) => series.key_parts(),
+            Self::Other(other) => [&*other.key, &[], &[]],
         }
+    }
+
+    pub(super) fn has_key(&self, key: &[u8]) -> bool {
+        is_same_key(self.key_parts(), key)
+    }
+
+    #[inline]
+    pub(super) fn key_bytes(&self) -> usize {
+        self.key_parts().iter().map(|part| part.len()).sum()
+    }
+
+    /// Hashes the whole key, since the hash must not depend on where its parts end.
+    pub(super) fn hash_key(&self, hasher: &impl BuildHasher) -> u64 {
+        hasher.hash_one(self.key_parts().concat().as_slice())
     }
 
     pub(super) fn series(&self) -> Option<&SeriesHandle> {
@@ -66,4 +83,8 @@ impl LineContent {
             Self::Other(other) => other.meaning.clone(),
         }
     }
+}
+
+fn is_same_key([prefix, middle, suffix]: [&[u8]; 3], key: &[u8]) -> bool {
+    key.strip_prefix(prefix).and_then(|rest| rest.strip_prefix(middle)) == Some(suffix)
 }

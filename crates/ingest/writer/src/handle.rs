@@ -10,6 +10,7 @@ use storage::SeriesLabels;
 
 use crate::forms::StoredForm;
 use crate::packed_labels::PackedLabels;
+use crate::shared_text::TextSharing;
 
 /// Handle of a series for writers. Cheap to clone; all clones share the reference once it is known.
 ///
@@ -65,9 +66,10 @@ impl SeriesHandle {
 
     /// Creates the handle of a scraped series, which also holds its key: its text in the target's response.
     ///
-    /// Whatever the labels have in common with the key, or with the labels of the target, is kept only once.
-    pub fn scraped(labels: &LabelSet, key: &[u8], target: &LabelSet) -> Self {
-        let packed = HandleLabels::Packed(PackedLabels::pack(labels, key, target));
+    /// Whatever the labels have in common with the key, or with the labels of the target, is kept only once. So is most of what
+    /// the key has in common with those of the series before it.
+    pub fn scraped(labels: &LabelSet, key: &[u8], sharing: &mut TextSharing) -> Self {
+        let packed = HandleLabels::Packed(PackedLabels::pack(labels, key, sharing));
         Self::build(packed, StoredForm::default(), labels.stable_hash(), None, 0)
     }
 
@@ -102,12 +104,12 @@ impl SeriesHandle {
         }))
     }
 
-    /// Returns the key of a [scraped](Self::scraped) series. That of any other series is empty.
+    /// Returns the key of a [scraped](Self::scraped) series, in parts that follow each other. That of any other series is empty.
     #[inline]
-    pub fn key(&self) -> &[u8] {
+    pub fn key_parts(&self) -> [&[u8]; 3] {
         match &self.0.labels {
-            HandleLabels::Whole(_) => &[],
-            HandleLabels::Packed(packed) => packed.key(),
+            HandleLabels::Whole(_) => [&[], &[], &[]],
+            HandleLabels::Packed(packed) => packed.key_parts(),
         }
     }
 
@@ -293,7 +295,8 @@ mod tests {
         };
         let plain = LabelSet::from_pairs([("__name__", "up")]);
         let target = LabelSet::from_pairs([("cluster", "eu")]);
-        let scraped = || SeriesHandle::scraped(&plain.with_defaults(&target), b"up", &target);
+        let scraped =
+            || SeriesHandle::scraped(&plain.with_defaults(&target), b"up", &mut TextSharing::new(&target));
         assert!(!scraped().in_form(&form("eu")).expect("it has that label").is_renamed());
         let handle = scraped();
         assert!(handle.in_form(&form("us")).is_none());
@@ -316,7 +319,7 @@ mod tests {
     #[test]
     fn whole_labels_are_kept_only_on_request() {
         let labels = LabelSet::from_pairs([("__name__", "up")]);
-        let handle = SeriesHandle::scraped(&labels, b"up", &LabelSet::empty());
+        let handle = SeriesHandle::scraped(&labels, b"up", &mut TextSharing::new(&LabelSet::empty()));
         assert!(handle.labels().unshared_bytes() > 0);
         assert_eq!(handle.cached_labels().unshared_bytes(), 0);
         assert_eq!((handle.hash(), handle.cached_labels()), (labels.stable_hash(), labels));

@@ -1,6 +1,6 @@
 //! Divides samples among shards, and sends them to their leaders. Ingesters, scrapers and rulers all write through it.
 //!
-//! 1. Each series has a [`SeriesHandle`], which remembers its reference in its shard. A scraper keeps its handles, with `packed_labels`; `push` finds
+//! 1. Each series has a [`SeriesHandle`], which remembers its reference in its shard. A scraper keeps its handles, with `packed_labels` and `shared_text`; `push` finds
 //!    those of pushed series among the `known` ones. `forms` leaves the cluster's own labels out.
 //! 2. [`divide`] splits the samples into parts, by the shard map.
 //! 3. [`ShardWriter`] turns parts, which may `join` those of other pushes, into a batch (`encode`), and `send` delivers it to the shard's leader over an `append_stream`.
@@ -23,9 +23,11 @@ mod push;
 mod refusals;
 mod series_end;
 mod shard_writer;
+mod shared_text;
 mod successor;
 
 pub use handle::{HandleExemplar, HandleSample, SeriesHandle, WideValue};
 pub use parts::{AppendData, PartSize, ShardPart, divide};
 pub use series_end::marker_delay;
 pub use shard_writer::{ShardAppend, ShardWriter, WriterConfig, WriterMetrics};
+pub use shared_text::TextSharing;

@@ -2,14 +2,18 @@
 //!
 //! A scraper needs the *key* of a series, which is its text in the target's response, to recognise it in every scrape. It needs the
 //! labels only when a shard does not know the series. Nearly all of their bytes are in the key or among the target's labels, so they
-//! are kept as a list of pieces to copy from there.
+//! are kept as a list of pieces to copy from there. The key in turn takes its start and its end from a neighbour's (`shared_text`).
 //!
 //! Invariant: a piece refers only to bytes that were compared with those it stands for. Unpacking is therefore exact, whatever the
 //! format of the key and whatever relabelling did.
 
+use std::sync::Arc;
+
 use model::LabelSet;
 use model::labels::METRIC_NAME;
 use model::varint::{ByteCursor, ReadError, push_bytes, push_unsigned, unsigned_len};
+
+use crate::shared_text::{CommonEnds, SharedText, TextSharing, narrow_length};
 
 /// How much of a key is searched for each name and value, so that a huge line does not take quadratic time.
 const SEARCHED_BYTES_MAX: usize = 4096;
@@ -27,18 +31,21 @@ const NAME_LABEL: u64 = 3;
 
 /// The key and the labels of a scraped series.
 pub(crate) struct PackedLabels {
-    /// The key, and then the pieces.
+    /// The middle of the key, which is not shared, and then the pieces.
     bytes: Box<[u8]>,
-    target: LabelSet,
-    key_bytes: u32,
+    shared: Arc<SharedText>,
+    ends: CommonEnds,
+    middle_bytes: u32,
     unpacked_bytes: u32,
 }
 
 impl PackedLabels {
-    pub(crate) fn pack(labels: &LabelSet, key: &[u8], target: &LabelSet) -> Self {
-        let mut bytes = Vec::with_capacity(key.len() + labels.as_bytes().len());
-        bytes.extend_from_slice(key);
-        let mut target_labels = target.iter().peekable();
+    pub(crate) fn pack(labels: &LabelSet, key: &[u8], sharing: &mut TextSharing) -> Self {
+        let (shared, ends) = sharing.choose_text(key);
+        let middle = &key[ends.prefix_bytes as usize..key.len() - ends.suffix_bytes as usize];
+        let mut bytes = Vec::with_capacity(middle.len() + labels.as_bytes().len());
+        bytes.extend_from_slice(middle);
+        let mut target_labels = shared.target.iter().peekable();
         // The bytes of the target's labels that have matched and are not written yet. They end at the next of `target_labels`.
         let mut run = 0..0;
         for label in labels {
@@ -58,8 +65,9 @@ impl PackedLabels {
         flush_run(&mut bytes, &mut run);
         let packed = Self {
             bytes: bytes.as_slice().into(),
-            target: target.clone(),
-            key_bytes: u32::try_from(key.len()).expect("a scraped body is smaller than 4 GiB"),
+            shared: Arc::clone(&shared),
+            ends,
+            middle_bytes: narrow_length(middle.len()),
             unpacked_bytes: u32::try_from(labels.as_bytes().len()).unwrap_or(u32::MAX),
         };
         debug_assert_eq!(packed.unpack(), *labels);
@@ -67,8 +75,13 @@ impl PackedLabels {
     }
 
     #[inline]
-    pub(crate) fn key(&self) -> &[u8] {
-        &self.bytes[..self.key_bytes as usize]
+    pub(crate) fn key_parts(&self) -> [&[u8]; 3] {
+        let shared = &self.shared.key;
+        [
+            &shared[..self.ends.prefix_bytes as usize],
+            &self.bytes[..self.middle_bytes as usize],
+            &shared[shared.len() - self.ends.suffix_bytes as usize..],
+        ]
     }
 
     /// Returns the size of the labels in their stored form.
@@ -82,9 +95,9 @@ impl PackedLabels {
     }
 
     fn join_pieces(&self) -> Result<Vec<u8>, ReadError> {
-        let (key, pieces) = self.bytes.split_at(self.key_bytes as usize);
-        let target = self.target.as_bytes();
-        let mut pieces = ByteCursor::new(pieces);
+        let key = self.key_parts().concat();
+        let target = self.shared.target.as_bytes();
+        let mut pieces = ByteCursor::new(&self.bytes[self.middle_bytes as usize..]);
         let mut stored = Vec::with_capacity(self.unpacked_bytes());
         while !pieces.is_at_end() {
             let header = pieces.unsigned()?;
@@ -142,7 +155,7 @@ mod tests {
         let target = LabelSet::from_pairs([("instance", "shop-0:80"), ("job", "shop"), ("pod", "shop-0")]);
         let own = [("__name__", "http_requests_total"), ("route", "/api/orders"), ("code", "200")];
         let labels = LabelSet::from_pairs(own).with_defaults(&target);
-        let packed = PackedLabels::pack(&labels, key, &target);
+        let packed = PackedLabels::pack(&labels, key, &mut TextSharing::new(&target));
         assert_eq!(packed.unpack(), labels);
         assert_eq!(packed.bytes.len() - key.len(), 14);
     }
@@ -161,9 +174,33 @@ mod tests {
         for key in [Vec::new(), text, partly_searched] {
             for labels in &sets {
                 for target in &sets {
-                    let packed = PackedLabels::pack(labels, &key, target);
+                    let packed = PackedLabels::pack(labels, &key, &mut TextSharing::new(target));
                     assert_eq!(packed.unpack(), *labels, "with the target {target}");
-                    assert_eq!((packed.key(), packed.unpacked_bytes()), (&*key, labels.as_bytes().len()));
+                    assert_eq!(packed.key_parts().concat(), key);
+                    assert_eq!(packed.unpacked_bytes(), labels.as_bytes().len());
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_key_and_its_labels_come_back_after_any_neighbours() {
+        // In repeated bytes, a common prefix and a common suffix could overlap.
+        let long = "a".repeat(60);
+        let parts = ["", "a", "b", long.as_str()];
+        let mut keys: Vec<String> = Vec::new();
+        for number in 0..64_usize {
+            keys.push([number % 4, number / 4 % 4, number / 16].map(|at| parts[at]).concat());
+        }
+        let target = LabelSet::from_pairs([("job", "shop")]);
+        for neighbour in &keys {
+            for other in &keys {
+                let mut sharing = TextSharing::new(&target);
+                for key in [neighbour, neighbour, other, other] {
+                    let labels = LabelSet::from_pairs([("b", key.as_str()), ("job", "shop")]);
+                    let packed = PackedLabels::pack(&labels, key.as_bytes(), &mut sharing);
+                    assert_eq!(packed.key_parts().concat(), key.as_bytes(), "after {neighbour}");
+                    assert_eq!(packed.unpack(), labels, "after {neighbour}");
                 }
             }
         }
