@@ -17,6 +17,9 @@ use crate::body::{BodyEncoding, limit_of};
 use crate::role::ScraperShared;
 use crate::target::ScrapeTarget;
 
+/// The buffer for a body is larger than the last body by one in this many bytes. Otherwise one more digit would double and copy it.
+const SPARE_SHARE: usize = 32;
+
 /// A response before decoding.
 #[derive(Debug)]
 pub(crate) struct ScrapeResponse {
@@ -93,7 +96,7 @@ impl TargetClient {
         let encoding = BodyEncoding::parse(response.header(CONTENT_ENCODING));
         let content_type = response.header(CONTENT_TYPE).to_owned();
         let limit = limit_of(target.job.limits.body_size_bytes);
-        let mut body = Vec::with_capacity(self.expected_bytes);
+        let mut body = Vec::with_capacity(self.expected_bytes + self.expected_bytes / SPARE_SHARE);
         let mut room = self.take_room(0).await;
         while let Some(data) = response.chunk().await? {
             // No encoding makes a body larger than its limit by much; the exact check follows after decoding.

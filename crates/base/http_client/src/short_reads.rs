@@ -10,8 +10,8 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
-/// One TLS record. hyper then asks for a buffer of twice this size, and never fills it.
-const READ_BYTES_MAX: u64 = 16 << 10;
+/// Just too little to fill a buffer of 16 KiB, so that hyper does not double it.
+const READ_BYTES_MAX: u64 = (16 << 10) - 1;
 
 /// A stream that returns at most [`READ_BYTES_MAX`] from each read.
 pub(crate) struct ShortReads<S>(pub(crate) S);
