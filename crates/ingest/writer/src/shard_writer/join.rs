@@ -5,6 +5,8 @@
 //! 2. The parts of each shard are sent as one batch. If the shard stores all of it, that answers all of them.
 //! 3. Otherwise each part is sent again alone, which tells each sender its own outcome. What was stored counts as duplicates.
 //!
+//! A push reserves memory only while its sender waits. So a batch ends when any of its senders leaves, and the other parts go on alone.
+//!
 //! Shards do not wait for one another, so one without a leader delays only the pushes that have samples for it.
 
 use std::collections::BTreeMap;
@@ -12,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlState};
-use futures::future::join_all;
+use futures::future::{join_all, select_all};
 use model::{ShardId, TimestampMs};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, StorageError, time_to_write_tick};
@@ -52,7 +54,7 @@ pub(super) struct WaitingPart {
 
 enum PartReply {
     Done(PartResult),
-    /// The result of the joined batch does not say what became of this part.
+    /// The joined batch has ended without showing what became of this part.
     SendAlone(ShardPart),
 }
 
@@ -124,10 +126,11 @@ impl WaitingPushes {
         *self.queue.lock() = PushQueue { is_closed: true, ..PushQueue::default() };
     }
 
-    /// Groups parts into batches. Those of one shard keep their order.
+    /// Groups the parts whose senders still wait into batches. Those of one shard keep their order.
     fn group_into_batches(&self, mut parts: Vec<WaitingPart>) -> Vec<Vec<WaitingPart>> {
         let mut paused_until = self.paused_until.lock();
         paused_until.retain(|_, until| Instant::now() < *until);
+        parts.retain(|waiting| !waiting.reply.is_closed());
         parts.sort_by_key(|waiting| waiting.part.shard);
         let mut batches: Vec<Vec<WaitingPart>> = Vec::new();
         let mut size = PartSize::default();
@@ -191,13 +194,19 @@ impl ShardWriter {
         let mut departures = Vec::with_capacity(batch.len());
         for waiting in &mut batch {
             parts.push(&waiting.part);
-            departures.push(waiting.reply.closed());
+            departures.push(Box::pin(waiting.reply.closed()));
         }
         let result = tokio::select! {
             biased;
-            // All senders have given up, so the memory of their samples is no longer reserved.
-            _ = join_all(departures) => return,
-            result = self.append_parts(shard, parts, origin, deadline).instrument(span) => result,
+            result = self.append_parts(shard, parts, origin, deadline).instrument(span) => Some(result),
+            _ = select_all(departures) => None,
+        };
+        let Some(result) = result else {
+            // Joining the others again would repeat their samples at each further departure.
+            for WaitingPart { part, reply, .. } in batch {
+                drop(reply.send(PartReply::SendAlone(part)));
+            }
+            return;
         };
         if origin == SampleOrigin::PushedOnTick {
             let WaitingPart { part, reply, .. } = batch.remove(0);
@@ -240,12 +249,15 @@ impl ShardWriter {
 
 #[cfg(test)]
 mod tests {
-    use cluster::ShardMap;
+    use cluster::{MemberRelease, MemberRole, ShardMap};
+    use futures::FutureExt as _;
     use model::{LabelSet, NodeId};
+    use proto::connect::Connector;
+    use session::{ClusterSession, SessionConfig};
     use storage::WRITE_TICK;
 
     use super::*;
-    use crate::{AppendData, HandleSample, SeriesHandle, divide};
+    use crate::{AppendData, HandleSample, SeriesHandle, WriterConfig, WriterMetrics, divide};
 
     /// Queues a push of so many series for two shards.
     fn add_push(
@@ -258,14 +270,12 @@ mod tests {
             data.samples.push(HandleSample::float(handle, TimestampMs(1), 0.0));
         }
         let parts = divide(&ShardMap::even(vec![vec![NodeId(1)]; 2]), data).unwrap_or_default();
-        pushes.add(parts, Instant::now())
+        pushes.add(parts, Instant::now() + WriterConfig::default().deadline)
     }
 
     /// Returns the shard and the number of parts of each batch that some pushes become.
     async fn batches_of(pushes: &WaitingPushes, sizes: &[usize]) -> Vec<(u32, usize)> {
-        for series in sizes {
-            add_push(pushes, *series).unwrap();
-        }
+        let _replies: Vec<_> = sizes.iter().map(|series| add_push(pushes, *series).unwrap()).collect();
         let batches = pushes.group_into_batches(pushes.take_due().await);
         batches.iter().map(|batch| (batch[0].part.shard.0, batch.len())).collect()
     }
@@ -302,5 +312,51 @@ mod tests {
         pushes.close();
         assert!(replies.remove(0).await.is_err());
         assert!(add_push(&pushes, 1).is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_push_whose_sender_has_left_before_the_tick_is_not_sent() {
+        let pushes = WaitingPushes::default();
+        drop(add_push(&pushes, 32).unwrap());
+        assert_eq!(batches_of(&pushes, &[32; 2]).await, [(1, 2), (2, 2)]);
+    }
+
+    /// Creates a writer that knows no replica, so that each batch waits until its deadline.
+    fn create_isolated_writer() -> Arc<ShardWriter> {
+        let config = SessionConfig {
+            cluster: String::new(),
+            seeds: Vec::new(),
+            role: MemberRole::Ingester,
+            name: "ingester".to_owned(),
+            zone: String::new(),
+            grpc_address: String::new(),
+            http_address: String::new(),
+            disk_id: None,
+            claimed: None,
+            software: MemberRelease::own(),
+        };
+        let session = ClusterSession::new(config, Connector::default());
+        ShardWriter::new(session, WriterConfig::default(), WriterMetrics::default())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stuck_batch_frees_the_part_of_a_sender_that_leaves_and_returns_the_others() {
+        let writer = create_isolated_writer();
+        let leaving_replies = add_push(&writer.waiting_pushes, 64).unwrap();
+        let staying_replies = add_push(&writer.waiting_pushes, 32).unwrap();
+        let parts = writer.waiting_pushes.take_due().await;
+        let mut delivery = Box::pin(Arc::clone(&writer).send_waiting(parts));
+        assert!(delivery.as_mut().now_or_never().is_none());
+        assert!(writer.metrics.in_flight_bytes.get() > 0);
+
+        drop(leaving_replies);
+        assert!(delivery.as_mut().now_or_never().is_some(), "the batches still hold their parts");
+        assert_eq!(writer.metrics.in_flight_bytes.get(), 0);
+        let mut returned_samples = 0;
+        for reply in staying_replies {
+            let Ok(PartReply::SendAlone(part)) = reply.await else { panic!("a part was not returned") };
+            returned_samples += part.data.samples.len();
+        }
+        assert_eq!(returned_samples, 32);
     }
 }
