@@ -364,7 +364,81 @@ pub(crate) async fn detect_silence(begun: Option<&Notify>) {
 
 #[cfg(test)]
 mod tests {
+    use ::tests::control::{LONG_LEASE, MemControl};
+    use api::QueryAdmission;
+    use cluster::{ControlCommand, MemberRole, ShardMap};
+    use proto::connect::Connector;
+    use tonic::Status;
+    use tonic::service::Routes;
+
     use super::*;
+    use crate::data_nodes::owners::BlockOwners;
+    use crate::metrics::QuerierMetrics;
+
+    /// Answers as a replica without a leader does: only if the request accepts a stale state.
+    async fn answer_only_stale(scope: Scope) -> Result<ServedResponse<()>, CallError> {
+        match scope.of {
+            Some(Of::Shard(shard)) if shard.age_ms_max > 0 => Ok(((), Vec::new())),
+            _ => Err(CallError::Status(Status::unavailable("no leader"))),
+        }
+    }
+
+    /// Does the same, but never answers a request for the leader.
+    async fn hang_as_leader(scope: Scope) -> Result<ServedResponse<()>, CallError> {
+        if matches!(&scope.of, Some(Of::Shard(shard)) if shard.consistency() == Consistency::Leader) {
+            std::future::pending::<()>().await;
+        }
+        answer_only_stale(scope).await
+    }
+
+    /// Reads a shard with three replicas, and returns how many whole seconds of virtual time that took.
+    async fn time_read<Fut>(leader_timeout: Duration, answer: impl Fn(Scope) -> Fut + Sync) -> u64
+    where
+        Fut: Future<Output = Result<ServedResponse<()>, CallError>> + Send,
+    {
+        let connector = Connector::default();
+        let control = MemControl::new(&connector, LONG_LEASE).bootstrapped();
+        let replicas = ["ingester-1", "ingester-2", "ingester-3"].map(|name| {
+            connector.serve_in_process(name, Routes::default());
+            control.add_member(MemberRole::Ingester, name, name)
+        });
+        control.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![replicas.to_vec()]) });
+        let session = control.session(MemberRole::Querier, "querier").await;
+        let nodes = DataNodes::new(session, QuerierMetrics::default(), BlockOwners::new(1), leader_timeout);
+        let reads = HeadReads::new(Duration::from_secs(5));
+        let admission = QueryAdmission::EXEMPT;
+        let options = ViewOptions {
+            version: control.state().version,
+            newest_shard: ShardId(1),
+            round_robin: nodes.owners.next_round_robin(),
+            partial: false,
+            reads: &reads,
+            admission: &admission,
+            begun: None,
+        };
+        let head = HeadScope { shard: ShardId(1), from_ms: TimestampMs(0), index_min: 0 };
+        let call = |_: StoreClient<Channel>, scope: Scope| answer(scope);
+        // The control group runs on another thread, so joining it needed real time.
+        tokio::time::pause();
+        let began = Instant::now();
+        nodes.read_head(options, head, &call).await.expect("a stale replica answers");
+        began.elapsed().as_secs()
+    }
+
+    #[tokio::test]
+    async fn a_stale_read_waits_one_second_when_all_replicas_refuse() {
+        assert_eq!(time_read(Duration::from_secs(5), answer_only_stale).await, 1);
+    }
+
+    #[tokio::test]
+    async fn a_stale_read_waits_three_seconds_for_a_silent_leader() {
+        assert_eq!(time_read(Duration::from_secs(5), hang_as_leader).await, 3);
+    }
+
+    #[tokio::test]
+    async fn a_stale_read_waits_for_a_silent_leader_no_longer_than_the_leader_timeout() {
+        assert_eq!(time_read(Duration::from_secs(2), hang_as_leader).await, 2);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_response_that_has_begun_is_never_taken_for_silence() {
