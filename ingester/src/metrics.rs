@@ -39,7 +39,7 @@ service::metrics! {
         pub(crate) published: Counter = "blocks_published",
         /// Failed steps of cutting a block; each is retried
         pub(crate) failures: Counter = "block_cut_failures",
-        /// Windows that this node cut before their end to free memory
+        /// Windows that this node cut before their end to free memory or disk space
         pub(crate) early_cuts: Counter = "early_cuts",
         /// Times that this node had deleted series removed from a head to free memory
         pub(crate) deleted_removals: Counter = "deleted_series_removals",

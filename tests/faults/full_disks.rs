@@ -1,4 +1,4 @@
-//! Disks that fill while the bucket is away.
+//! Disks that fill with samples, and free themselves by publishing them.
 
 use std::fs;
 
@@ -12,23 +12,36 @@ const SERIES: i64 = 200;
 const SAMPLES: i64 = 120;
 /// Each request has the next two minutes.
 const STEP_MS: i64 = 1000;
+/// The default block duration. The disks hold about half of it.
+const LONG_WINDOW_MS: i64 = 2 * 3_600_000;
 
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn disks_that_filled_while_the_bucket_was_away_free_themselves() {
-    NetworkLab::run(async |lab| {
+    check_full_disks_free_themselves("10m");
+}
+
+/// The samples that would end the window are refused, so only an early cut makes room.
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn disks_that_filled_within_one_window_free_themselves() {
+    check_full_disks_free_themselves("2h");
+}
+
+fn check_full_disks_free_themselves(block_duration: &'static str) {
+    NetworkLab::run(async move |lab| {
         let dir = tempfile::tempdir().expect("a directory");
         for index in 0..INGESTERS {
             lab.mount_disk(index, &dir.path().join(format!("ingester-{index}")), DISK_MEBIBYTES);
         }
-        let shape = ClusterOptions { block_duration: "10m", ..Default::default() };
+        let shape = ClusterOptions { block_duration, ..Default::default() };
         let cluster = FaultsCluster::start_as(shape, dir.path(), lab.hosts()).await;
         // A file in place of the blocks' folder makes uploads fail.
         let obstacle = dir.path().join("objects/b");
         fs::write(&obstacle, "").expect("no block was published yet");
         let ingesters = cluster.write_addresses();
         let writer = RemoteWriter::new(&ingesters[0]);
-        let first_ms = now_ms() - 12 * 3_600_000;
+        let first_ms = (now_ms() / LONG_WINDOW_MS - 5) * LONG_WINDOW_MS;
         let write = async |request: i64| {
             let noise = |id: i64, sample: i64| ((id * 7919 + sample) as f64).sin();
             let samples = |id| {

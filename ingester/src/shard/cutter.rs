@@ -1,8 +1,8 @@
 //! Turns windows into blocks. Runs on every replica, but acts only while it is the leader.
 //!
 //! A reconciler over the frozen window that apply reports:
-//! 1. no window frozen: propose `Cut` when the oldest window in the head is over, or [earlier](super::early_cut) to free memory,
-//!    for which deleted series leave first;
+//! 1. no window frozen: propose `Cut` when the oldest window in the head is over, or [earlier](super::early_cut) to free a full disk
+//!    or memory, for which deleted series leave first;
 //! 2. a window frozen, not in the catalogue: build its block, upload it, publish it;
 //! 3. in the catalogue: wait for the grace period, propose `Drop`. The end of the window stays in the head, where queries find
 //!    all samples that they need for their first steps after it.
@@ -52,6 +52,9 @@ const ALARM_DELAY_MIN: Duration = Duration::from_secs(30);
 const ALLOWANCE_PART: i64 = 4;
 /// Deleted series are removed once they take this share of a head. Apply goes through all series for it.
 const DELETED_PERCENT_MIN: u64 = 1;
+/// With full disks, a head is cut once it has not changed for this long. Until then a replica with room may take over, or a
+/// snapshot may free enough.
+const FULL_DISK_DELAY: Duration = Duration::from_secs(10);
 
 /// The cutter of one shard.
 #[derive(Clone)]
@@ -176,6 +179,11 @@ impl WindowCutter {
         window.clamp(ALARM_DELAY_MIN, ALARM_DELAY_MAX)
     }
 
+    /// Returns whether full disks refuse this shard's samples, and only a cut can still make room.
+    pub(super) fn is_stalled_by_disk(&self, unchanged_for: Duration) -> bool {
+        unchanged_for >= FULL_DISK_DELAY && self.replica.group.check_room().is_err()
+    }
+
     /// Returns how long after its end a window stays open, ms.
     fn allowance_ms(&self) -> i64 {
         match self.replica.late().window_ms {
@@ -228,7 +236,7 @@ impl WindowCutter {
         Ok(())
     }
 
-    /// Proposes the cut of the oldest window when it is over, or when memory is short.
+    /// Proposes the cut of the oldest window when it is over, or when memory or disk space is short.
     async fn maybe_cut(&self, quiet: &mut QuietPeriod) -> Result<(), StepError> {
         let stats = self.replica.head().stats();
         if stats.samples != quiet.samples {
@@ -244,39 +252,42 @@ impl WindowCutter {
         {
             info!(shard = %self.replica.shard, end_ms = end_ms.0, "cutting a window");
             self.replica.group.propose(ShardCommand::Cut { end_ms, stamp_ms: now_ms }.encode()).await?;
-        } else if let Some(end_ms) =
-            self.early_end_ms(first_ms, last_ms, now_ms.min(last_ms.saturating_add(quiet_ms)))
-        {
-            warn!(shard = %self.replica.shard, end_ms = end_ms.0, "heads are short of memory; cutting a window early");
+            return Ok(());
+        }
+        let reached_ms = now_ms.min(last_ms.saturating_add(quiet_ms));
+        let cut = self.describe_early_cut(first_ms, last_ms, reached_ms, quiet);
+        let Some((ended_ms, end_ms)) = cut.plan() else { return Ok(()) };
+        if self.replica.head().ended_percent(ended_ms) >= FREED_PERCENT_MIN {
+            let cause = if cut.is_stalled_by_disk { "disks are full" } else { "heads are short of memory" };
+            warn!(shard = %self.replica.shard, end_ms = end_ms.0, "{cause}; cutting a window early");
             self.replica.group.propose(ShardCommand::Cut { end_ms, stamp_ms: now_ms }.encode()).await?;
             self.metrics.early_cuts.inc();
         }
         Ok(())
     }
 
-    /// Returns where to cut before the window is over, if that frees enough memory.
-    fn early_end_ms(
+    /// Gathers what a cut before the window's end depends on.
+    fn describe_early_cut(
         &self,
         first_ms: TimestampMs,
         last_ms: TimestampMs,
         reached_ms: TimestampMs,
-    ) -> Option<TimestampMs> {
-        let head = self.replica.head();
+        quiet: &QuietPeriod,
+    ) -> EarlyCut {
         let pressure = self.room.pressure(&self.replica);
         let has_room = pressure == HeadsPressure::Near && !self.replica.limits().is_full;
         let duration_ms = self.settings.block_duration_ms;
-        let cut = EarlyCut {
+        EarlyCut {
             pressure,
+            is_stalled_by_disk: self.is_stalled_by_disk(quiet.since.elapsed()),
             is_contained: has_room && self.room.recent_refusal().is_some(),
             takes_late_samples: self.replica.late().window_ms >= Some(duration_ms + self.allowance_ms()),
             duration_ms,
-            sealed_ms: head.sealed_until_ms(),
+            sealed_ms: self.replica.head().sealed_until_ms(),
             first_ms,
             last_ms,
             reached_ms,
-        };
-        let (ended_ms, end_ms) = cut.plan()?;
-        (head.ended_percent(ended_ms) >= FREED_PERCENT_MIN).then_some(end_ms)
+        }
     }
 
     /// Brings a frozen window into the catalogue, and unfreezes it if the next one is waiting.
@@ -311,9 +322,10 @@ impl WindowCutter {
     /// Returns the time from which a published window stays in the head.
     fn keep_from_ms(&self, end_ms: TimestampMs) -> TimestampMs {
         let is_read = self.session.state().level >= ClusterLevel::KEPT_SAMPLES;
-        // Nothing stays if there are no later samples, or memory is short.
+        // Nothing stays if there are no later samples, or memory or disk space is short.
         let goes_on = self.replica.head().stats().max_ms >= Some(end_ms);
-        let is_short = self.room.pressure(&self.replica) >= HeadsPressure::Near;
+        let is_short = self.room.pressure(&self.replica) >= HeadsPressure::Near
+            || self.replica.group.check_room().is_err();
         // An early cut must free its series even if another shard has relieved the node meanwhile.
         let is_early = BlockRange::window_of(end_ms, self.settings.block_duration_ms).start < end_ms;
         if is_read && goes_on && !is_short && !is_early {

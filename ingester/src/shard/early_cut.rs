@@ -1,4 +1,4 @@
-//! Decides whether heads that are short of memory cut a window before its end, so that series that have ended leave. Pure.
+//! Decides whether heads that are short of memory or disk space cut a window before its end. Pure.
 //!
 //! The reasons are in `docs/design/shards.md#early-cuts`.
 
@@ -17,6 +17,8 @@ pub(super) const FREED_PERCENT_MIN: u64 = 10;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EarlyCut {
     pub(super) pressure: HeadsPressure,
+    /// Whether full disks refuse all samples, including those that would end the window.
+    pub(super) is_stalled_by_disk: bool,
     /// Whether there is room for new series, apart from those of an explosion that goes on.
     pub(super) is_contained: bool,
     /// Whether the late head would take every sample that the window accepts until its regular cut.
@@ -35,7 +37,7 @@ impl EarlyCut {
     /// Returns the time before which series count as ended, and where to cut first; `None` if no cut is allowed.
     pub(super) fn plan(&self) -> Option<(TimestampMs, TimestampMs)> {
         // Every sample is refused until something is freed, so waiting protects nothing.
-        let is_urgent = self.pressure == HeadsPressure::SampleCeiling;
+        let is_urgent = self.pressure == HeadsPressure::SampleCeiling || self.is_stalled_by_disk;
         // The explosion would only fill the freed room again, and pass more of its series on to the blocks.
         let is_useful = self.pressure >= HeadsPressure::Near && !self.is_contained;
         if !(is_urgent || is_useful && self.takes_late_samples) {
@@ -64,6 +66,7 @@ mod tests {
     fn early_cuts_are_few_and_refuse_nothing() {
         let usual = EarlyCut {
             pressure: HeadsPressure::Near,
+            is_stalled_by_disk: false,
             is_contained: false,
             takes_late_samples: true,
             duration_ms: minute(120).0,
@@ -85,6 +88,10 @@ mod tests {
             (again, None),
             (EarlyCut { last_ms: minute(51), reached_ms: minute(51), ..again }, Some(minute(46))),
             (urgent, Some(minute(50))),
+            (
+                EarlyCut { pressure: HeadsPressure::None, is_stalled_by_disk: true, ..urgent },
+                Some(minute(50)),
+            ),
         ] {
             assert_eq!(cut.plan().map(|(_, end_ms)| end_ms), expected, "{cut:?}");
         }

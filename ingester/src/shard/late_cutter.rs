@@ -1,7 +1,7 @@
 //! Turns late heads into blocks. Runs on every replica, but acts only while it is the leader.
 //!
 //! A reconciler like [`super::cutter`], and independent of it:
-//! 1. no late head frozen: propose `LateCut` when the one that fills is large, old, or has stopped growing;
+//! 1. no late head frozen: propose `LateCut` when the one that fills is large, old, or has stopped growing, or disks are full;
 //! 2. one frozen: publish a block for each of its windows that the catalogue lacks, oldest first;
 //! 3. all in the catalogue: wait briefly, propose `LateDrop`.
 
@@ -102,7 +102,7 @@ impl LateCutter {
         let is_done = samples >= QUIET_SAMPLES_MIN && grew.elapsed() >= QUIET;
         if bytes >= self.budget.shard_bytes_max() {
             warn!(shard = %replica.shard, samples, bytes, "late head is full; its senders get 503 until it is published");
-        } else if is_old || is_done {
+        } else if is_old || is_done || self.cutter.is_stalled_by_disk(grew.elapsed()) {
             info!(shard = %replica.shard, samples, bytes, "cutting the late head");
         } else {
             return Ok(());
