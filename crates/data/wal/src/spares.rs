@@ -160,6 +160,12 @@ impl SpareSegments {
         Ok(Some((name, file)))
     }
 
+    /// Removes the spares that are only kept for reuse.
+    pub(crate) fn remove_surplus(&mut self) -> io::Result<()> {
+        let surplus = self.names.split_off(self.names.len().min(self.wanted + RESERVE));
+        surplus.iter().try_for_each(|name| self.disk.remove(name))
+    }
+
     /// Turns the file of an unused segment into a spare. The file is renamed before this returns.
     pub(crate) fn recycle(&mut self, segment_name: &str, capacity: u64) -> io::Result<()> {
         let name = self.fresh_name();

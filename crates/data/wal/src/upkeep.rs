@@ -43,6 +43,10 @@ impl LogWriter {
         }
         let segment_bytes = self.config.segment_bytes.cast_signed();
         let room = self.room_bytes.load(Ordering::Relaxed);
+        if room < 0 {
+            // No samples come to use them up, so they could keep the disk full for ever.
+            self.spares.remove_surplus().map_err(WalError::io("remove", "a spare segment"))?;
+        }
         let lacks_spare = !self.spares.enough() && !self.spares.is_creating();
         let is_short = room < if lacks_spare { segment_bytes } else { 0 };
         // What others need the room for ends with an entry in the log, so the log's last spares come first.

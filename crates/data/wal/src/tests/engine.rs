@@ -137,6 +137,26 @@ fn a_log_without_room_reports_a_full_disk_and_still_takes_appends() {
 }
 
 #[test]
+fn a_log_without_room_gives_back_the_segments_that_it_kept_for_reuse() {
+    let disk = MemoryDisk::default();
+    let count_spares = || {
+        let names = crate::disk::Disk::list(&disk).unwrap();
+        names.iter().filter(|name| name.starts_with("spare-")).count()
+    };
+    let wal = open(&disk).unwrap();
+    let log = wal.create_group(BUSY).unwrap();
+    for index in 0..150 {
+        append(&wal, &log, vec![entry(1, index, vec![0; 1000])]).unwrap();
+    }
+    log.purge(id(1, 149)).unwrap();
+    vote(&log, PROMISE).unwrap();
+    super::support::until(|| wal.stats().spares >= 7);
+    wal.set_room(-1);
+    super::support::until(|| count_spares() == 3);
+    append(&wal, &log, vec![entry(1, 150, "drops a window")]).unwrap();
+}
+
+#[test]
 fn a_full_disk_refuses_appends_and_takes_votes() {
     let disk = MemoryDisk::default();
     let wal = open(&disk).unwrap();
