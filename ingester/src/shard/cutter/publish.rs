@@ -82,3 +82,91 @@ impl WindowCutter {
         Ok(block)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::path::Path;
+    use std::time::Duration;
+
+    use ::tests::harness::until;
+    use cluster::{ClusterLevel, MemberRelease, MemberRole};
+    use consensus::{GroupId, HostConfig, RaftHost, WalConfig};
+    use head::{HeadConfig, HeadStats};
+    use model::{BlockRange, NodeId, ShardId, TimestampMs};
+    use object_store::memory::InMemory;
+    use peers::{GrpcTransport, PeerAddresses};
+    use proto::connect::Connector;
+    use selection::ExternalLabels;
+    use session::{ClusterSession, SessionConfig};
+    use storage::MemoryAccount;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::limits::room::HeadsRoom;
+    use crate::metrics::CutterMetrics;
+    use crate::shard::HostedShards;
+    use crate::shard::builds::BlockBuilds;
+    use crate::shard::machine::ShardMachine;
+    use crate::shard::replica::ShardReplica;
+
+    /// Starts the only replica of a shard, and waits until it leads.
+    async fn start_leader(dir: &Path) -> (RaftHost, Arc<ShardReplica>) {
+        let wal = WalConfig { segment_bytes: 1 << 20, queue_bytes_max: 512 << 10, ..WalConfig::default() };
+        let config = HostConfig { wal, ..HostConfig::new(NodeId(1), dir) };
+        let transport = GrpcTransport::new(0, Connector::default(), Arc::new(PeerAddresses::new([])));
+        let host = RaftHost::open(config, Arc::new(transport)).await.unwrap();
+        let external = ExternalLabels::default();
+        let (machine, shared) =
+            ShardMachine::new(HeadConfig::LATE, ClusterLevel::NEWEST, 1000, dir.to_owned(), external);
+        let voters = BTreeSet::from([NodeId(1)]);
+        let group = host.start_group(GroupId(1), Box::new(machine), &voters).await.unwrap();
+        until("a leader", async || group.is_leader().then_some(()).ok_or_else(String::new)).await;
+        let (replica, _queues) = ShardReplica::new(ShardId(1), group, shared, CancellationToken::new());
+        (host, replica)
+    }
+
+    fn create_cutter(replica: Arc<ShardReplica>, dir: &Path) -> WindowCutter {
+        let config = SessionConfig {
+            cluster: String::new(),
+            seeds: Vec::new(),
+            role: MemberRole::Ingester,
+            name: "ingester".to_owned(),
+            zone: String::new(),
+            grpc_address: String::new(),
+            http_address: String::new(),
+            disk_id: None,
+            claimed: None,
+            software: MemberRelease::own(),
+        };
+        WindowCutter {
+            replica,
+            session: ClusterSession::new(config, Connector::default()),
+            objects: Arc::new(InMemory::new()),
+            settings: Arc::default(),
+            spool_dir: dir.to_owned(),
+            builds: BlockBuilds::new(256 << 20, MemoryAccount::new(512 << 20, || 0)),
+            room: HeadsRoom::new(256 << 20, 512 << 20, Arc::new(HostedShards::new(0))),
+            publish_grace: Duration::ZERO,
+            metrics: CutterMetrics::default(),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_waiting_build_is_skipped_once_its_node_no_longer_leads() {
+        let dir = tempfile::tempdir().unwrap();
+        let (host, replica) = start_leader(dir.path()).await;
+        let cutter = create_cutter(Arc::clone(&replica), dir.path());
+        let large_head = HeadStats { series: 500_000, ..replica.head().stats() };
+        let other_build = cutter.builds.admit(&large_head).await;
+        let window =
+            SealedWindow { range: BlockRange::from_ms(0, 1000), cut_index: 1, cut_at_ms: TimestampMs(0) };
+        let mut build = Box::pin(cutter.build(replica.head(), BlockId(1), window));
+        assert!(futures::poll!(&mut build).is_pending());
+
+        // An only voter loses its leadership in no other way.
+        host.stop().await;
+        drop(other_build);
+        assert!(matches!(build.await, Err(StepError::LeadershipLost)));
+    }
+}
