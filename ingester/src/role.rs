@@ -393,7 +393,7 @@ impl IngesterRole {
             let replicas = self.shards.list();
             let groups = replicas.iter().map(|replica| &replica.group).chain([&self.control.group]);
             for group in groups {
-                if let GroupState::Stopped(reason) = group.status().state {
+                if let GroupState::Stopped(reason) = group.state() {
                     // A group that is stopped on purpose is removed from the list first.
                     let is_kept =
                         group.id() == GroupId::CONTROL || self.shards.get(ShardId(group.id().0)).is_some();

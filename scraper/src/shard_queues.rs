@@ -135,8 +135,7 @@ impl ShardQueues {
 
     /// Takes the next batch that is due, with its shard.
     pub(crate) fn take_due(&mut self, map: &ShardMap, now: Instant) -> Option<(ShardId, Vec<WaitingPart>)> {
-        let is_due = |shard: &ShardId| self.due_at(map, *shard).is_some_and(|at| at <= now);
-        let shard = self.queues.keys().copied().find(is_due)?;
+        let (shard, _) = self.list_due_times(map).find(|(_, due)| *due <= now)?;
         let queue = self.queues.get_mut(&shard)?;
         let mut size = PartSize::default();
         let mut batch = Vec::new();
@@ -155,7 +154,7 @@ impl ShardQueues {
 
     /// Returns when the next batch is due, as far as that depends on time alone.
     pub(crate) fn next_due(&self, map: &ShardMap) -> Option<Instant> {
-        self.queues.keys().filter_map(|shard| self.due_at(map, *shard)).min()
+        self.list_due_times(map).map(|(_, due)| due).min()
     }
 
     /// Ends the batch of a shard. The returned parts go back to the front of the queue.
@@ -177,14 +176,15 @@ impl ShardQueues {
         self.queues.values_mut().flat_map(|queue| queue.waiting.drain(..)).collect()
     }
 
-    /// Returns the time from which a shard's queue may be sent; `None` while it is empty, or another batch has to end first.
-    fn due_at(&self, map: &ShardMap, shard: ShardId) -> Option<Instant> {
-        let queue = self.queues.get(&shard).filter(|queue| queue.in_flight.is_none())?;
-        let first = queue.waiting.front()?;
-        if shard == UNPLACED || self.ancestor_is_busy(map, shard) {
-            return None;
-        }
-        Some(if queue.size.is_full() { first.scraped } else { first.due })
+    /// Returns the time from which each queue may be sent, except those that are empty or wait for another batch to end.
+    fn list_due_times(&self, map: &ShardMap) -> impl Iterator<Item = (ShardId, Instant)> {
+        self.queues.iter().filter_map(move |(&shard, queue)| {
+            let first = queue.waiting.front()?;
+            if queue.in_flight.is_some() || shard == UNPLACED || self.ancestor_is_busy(map, shard) {
+                return None;
+            }
+            Some((shard, if queue.size.is_full() { first.scraped } else { first.due }))
+        })
     }
 
     /// Returns whether a batch is in flight that was divided before `shard` existed, and may have samples for it.

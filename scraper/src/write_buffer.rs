@@ -110,6 +110,10 @@ impl WriteBuffer {
         };
         tokio::pin!(time_is_up);
         loop {
+            // The batches of a tick end together, and one pass over the queues serves them all.
+            while let Some(outcome) = appends.try_join_next() {
+                outcome?;
+            }
             let is_ending = ended.is_cancelled();
             let next_due = self.start_due(&mut appends);
             if is_ending && self.queues.lock().is_empty() {

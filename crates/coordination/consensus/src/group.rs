@@ -272,10 +272,13 @@ impl RaftGroup {
         self.inner.running.raft.metrics().borrow_watched().last_applied.map(|id| id.index)
     }
 
-    /// Returns the status of the group on this node.
-    pub fn status(&self) -> GroupStatus {
-        let metrics = self.inner.running.raft.metrics().borrow_watched().clone();
-        let state = match (&metrics.running_state, metrics.state) {
+    /// Returns [`GroupStatus::state`], without the cost of the whole status.
+    pub fn state(&self) -> GroupState {
+        self.read_state(&self.inner.running.raft.metrics().borrow_watched())
+    }
+
+    fn read_state(&self, metrics: &RaftMetrics<TypeConfig>) -> GroupState {
+        match (&metrics.running_state, metrics.state) {
             (Err(fatal), _) => match &*self.inner.running.machine.shared.unreadable.borrow() {
                 Some(unreadable) => GroupState::Unreadable(unreadable.to_string()),
                 None => GroupState::Stopped(fatal.to_string()),
@@ -285,7 +288,12 @@ impl RaftGroup {
             (Ok(()), ServerState::Follower) => GroupState::Follower,
             (Ok(()), ServerState::Learner) => GroupState::Learner,
             (Ok(()), ServerState::Shutdown) => GroupState::Stopped("it was stopped".to_owned()),
-        };
+        }
+    }
+
+    /// Returns the status of the group on this node.
+    pub fn status(&self) -> GroupStatus {
+        let metrics = self.inner.running.raft.metrics().borrow_watched().clone();
         GroupStatus {
             term: metrics.current_term,
             leader: metrics.current_leader.map(NodeId),
@@ -297,7 +305,7 @@ impl RaftGroup {
             followers: followers_of(&metrics, &self.inner.running.follower_reports),
             disk_is_full: self.inner.running.disk_is_full(),
             leader_silence: self.inner.running.contact.silence(),
-            state,
+            state: self.read_state(&metrics),
         }
     }
 

@@ -147,8 +147,8 @@ impl RunningGroup {
     fn unfinished_change(&self) -> Option<LogId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let members = members_of(&metrics);
-        let is_half_done = metrics.state.is_leader() && members.is_joint && members.is_committed;
+        let members = metrics.state.is_leader().then(|| members_of(&metrics))?;
+        let is_half_done = members.is_joint && members.is_committed;
         metrics.membership_config.log_id().filter(|_| is_half_done)
     }
 }

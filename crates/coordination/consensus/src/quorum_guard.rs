@@ -46,24 +46,39 @@ impl QuorumGuard {
     }
 }
 
+/// A term in which this replica leads other voters.
+struct LedTerm {
+    term: u64,
+    /// The age of the last message that a majority has confirmed.
+    confirmed_ago: Option<Duration>,
+}
+
+/// Returns `None` for a follower and for the only voter, which need no answers.
+fn find_led_term(running: &RunningGroup) -> Option<LedTerm> {
+    let metrics = running.raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let leads_others =
+        metrics.state.is_leader() && metrics.membership_config.membership().voter_ids().nth(1).is_some();
+    leads_others.then(|| LedTerm {
+        term: metrics.current_term,
+        confirmed_ago: metrics.last_quorum_acked.map(|confirmed| confirmed.into_inner().elapsed()),
+    })
+}
+
 /// Checks for answers of a majority while the group runs.
 pub(crate) async fn watch(running: &RunningGroup, lease: Duration) {
     let mut leading_since: Option<(u64, Instant)> = None;
     loop {
         running.ticks.next(lease / 2).await;
-        let metrics = running.raft.metrics().borrow_watched().clone();
-        let has_others = metrics.membership_config.membership().voter_ids().nth(1).is_some();
-        if !metrics.state.is_leader() || !has_others {
+        let Some(LedTerm { term, confirmed_ago }) = find_led_term(running) else {
             leading_since = None;
             continue;
-        }
-        let term = metrics.current_term;
+        };
         if leading_since.is_none_or(|(since, _)| since != term) {
             leading_since = Some((term, Instant::now()));
         }
         let since = leading_since.map_or(Duration::ZERO, |(_, since)| since.elapsed());
-        let confirmed = metrics.last_quorum_acked.map(|confirmed| confirmed.into_inner().elapsed());
-        let since_confirmed = confirmed.map_or(since, |confirmed| confirmed.min(since));
+        let since_confirmed = confirmed_ago.map_or(since, |confirmed| confirmed.min(since));
         let disk_allowance = running.election_timer.disk_allowance(running.majority_sync_time());
         let timeout = lease * LEASES_BEFORE_PAUSE + disk_allowance;
         if since_confirmed > timeout && !running.quorum_guard.ended_recently(lease) {
