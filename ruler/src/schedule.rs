@@ -4,7 +4,15 @@
 //! The slots depend on nothing but the group, so that two rulers that hand a group over agree on them. Source: Prometheus
 //! `rules/group.go`, `EvalTimestamp` and the counting of missed iterations.
 
+use std::time::Duration;
+
 use model::{LabelSet, TimeRange, TimestampMs};
+use storage::time_to_write_tick;
+
+/// By this time after a write tick, all shards have usually committed its scrapes.
+const TICK_COMMIT_MS: i64 = 80;
+/// An evaluation waits for scrapes for at most one part in this many of its interval.
+const SCRAPE_WAIT_SHARE: i64 = 3;
 
 /// A group's slots, ms since the epoch.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +40,14 @@ impl GroupSchedule {
 
     pub(crate) fn is_slot(&self, time_ms: TimestampMs) -> bool {
         (time_ms - self.offset_ms).phase_ms(self.interval_ms) == 0
+    }
+
+    /// Returns how long a slot that is due still waits for the scrapes before it, which are sent at the next write tick.
+    /// Without this, its rules would miss them, or find them in one shard and not yet in another.
+    pub(crate) fn time_to_scrapes(&self, slot_ms: TimestampMs, now_ms: TimestampMs) -> Duration {
+        let delay_ms = time_to_write_tick(slot_ms).as_millis() as i64 + TICK_COMMIT_MS;
+        let delay_ms = delay_ms.min(self.interval_ms / SCRAPE_WAIT_SHARE);
+        Duration::from_millis((slot_ms + delay_ms - now_ms).clamp(0, delay_ms) as u64)
     }
 
     /// Returns how many slots a range has.
@@ -77,6 +93,22 @@ mod tests {
                 (TimestampMs(expected.0), expected.1),
                 "{now}"
             );
+        }
+    }
+
+    #[test]
+    fn an_evaluation_begins_after_the_commits_of_the_next_write_tick() {
+        for (case, interval_ms, slot, now, wait_ms) in [
+            ("just after a tick", 30_000, 1001, 1001, 279),
+            ("just before one", 30_000, 1199, 1199, 81),
+            ("a little late", 30_000, 1199, 1250, 30),
+            ("late", 30_000, 1199, 5000, 0),
+            ("the clock went back", 30_000, 1199, 0, 81),
+            ("a short interval", 150, 1001, 1001, 50),
+        ] {
+            let schedule = GroupSchedule { interval_ms, offset_ms: 0 };
+            let wait = schedule.time_to_scrapes(TimestampMs(slot), TimestampMs(now));
+            assert_eq!(wait.as_millis(), wait_ms, "{case}");
         }
     }
 

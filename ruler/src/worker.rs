@@ -217,6 +217,8 @@ impl GroupWorker {
                 }
             };
             let (due_ms, missed) = due;
+            // The group is not given back meanwhile, since its next holder would begin after this slot.
+            tokio::time::sleep(self.schedule.time_to_scrapes(due_ms, TimestampMs::now())).await;
             self.evaluator.metrics.iterations.inc_by(missed + 1);
             self.evaluator.metrics.missed.inc_by(missed);
             let end = self.evaluator.evaluate(due_ms, held.membership).await;
