@@ -23,6 +23,9 @@ fn main() -> ExitCode {
         Ok(line) => line,
         Err(exit) => return exit.print(),
     };
+    if let Err(error) = server::open_files::raise_limit() {
+        eprintln!("warning: cannot raise the limit of open files: {error}; set it with `ulimit -n`");
+    }
     let done = match line.command {
         CliCommand::Server(command) => server::run(&command, line.flag_values, &line.ignored),
         CliCommand::Tool(command) => tools::run(&command),

@@ -1,8 +1,11 @@
 //! `norn standalone` as a user meets it first: it scrapes itself, scrapes targets, keeps data over a restart.
 
 use std::fs;
+use std::process::Command;
 
-use crate::harness::{NornProcess, RemoteWriter, ScrapeTarget, free_ports, now_ms, series, until};
+use crate::harness::{
+    NornProcess, RemoteWriter, ScrapeTarget, free_ports, norn_command, now_ms, series, until,
+};
 
 #[tokio::test]
 async fn scrapes_itself_and_answers() {
@@ -111,4 +114,29 @@ async fn stops_gracefully_at_sigterm() {
     assert!(norn.log_text().contains("msg=stopped"), "{}", norn.log_text());
     assert!(!norn.log_text().contains("did not stop in time"), "{}", norn.log_text());
     NornProcess::standalone(dir.path(), port, &[]).await;
+}
+
+#[tokio::test]
+async fn scrapes_more_targets_than_its_soft_limit_of_open_files() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut targets = Vec::new();
+    for _ in 0..80 {
+        targets.push(ScrapeTarget::start("items 3\n").await);
+    }
+    let addresses: Vec<String> = targets.iter().map(|target| target.address.to_string()).collect();
+    let job =
+        format!("{{job_name: shop, scrape_interval: 2s, static_configs: [{{targets: {addresses:?}}}]}}");
+    fs::write(dir.path().join("prometheus.yml"), format!("scrape_configs: [{job}]")).expect("a file");
+    let address = format!("127.0.0.1:{}", free_ports(1));
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"ulimit -Sn 64 && exec "$0" "$@""#]).arg(norn_command().get_program());
+    command.args(["standalone", "--config.file=prometheus.yml", &format!("--web.listen-address={address}")]);
+    let mut norn = NornProcess::spawn(dir.path(), "standalone", &address, command);
+    norn.ready().await;
+    let api = norn.api();
+    until("all targets", async || {
+        let up = api.instant("up == 1", None).await?.len();
+        if up == targets.len() { Ok(()) } else { Err(format!("{up} are up")) }
+    })
+    .await;
 }

@@ -27,6 +27,7 @@ mod listen;
 mod memory;
 mod memory_account;
 mod mimir_prefix;
+pub mod open_files;
 mod own_metrics;
 mod process;
 mod reload;
