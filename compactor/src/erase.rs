@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use block::BlockDeletions;
 use cluster::{ControlState, DeleteOrder, ExpiryOrder, JobDelete, SelectorRetention, SelectorRule};
-use model::{BlockId, LabelSet, TimeRange, TimeRanges};
+use model::{BlockId, ErrorReason, LabelSet, TimeRange, TimeRanges};
 use selection::{DeleteSet, SeriesDelete};
 
 use crate::CompactorError;
@@ -37,7 +37,9 @@ impl BlockDeletions for JobErase {
 
 fn compile(state: &ControlState, order: &DeleteOrder) -> Result<Arc<SeriesDelete>, CompactorError> {
     let compiled = session::compile_delete(state, order);
-    compiled.map(Arc::new).map_err(|error| CompactorError::Delete { id: order.id, reason: error.to_string() })
+    compiled
+        .map(Arc::new)
+        .map_err(|error| CompactorError::Delete { id: order.id, reason: ErrorReason::from_cause(error) })
 }
 
 impl JobErase {

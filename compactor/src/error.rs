@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use block::BlockError;
 use cluster::{DeleteId, InvalidDelete, JobId};
-use model::{BlockId, ErrorKind};
+use model::{BlockId, ErrorKind, ErrorReason};
 use session::SessionError;
 
 /// Why a compactor cannot start, or why a round or job failed.
@@ -64,7 +64,8 @@ pub enum CompactorError {
         /// Id of the delete.
         id: DeleteId,
         /// Cause, for logs.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// The catalogue has a retention rule that this version cannot read.
     #[error("cannot read retention rule {index}")]

@@ -25,7 +25,7 @@ use async_trait::async_trait;
 use cluster::ClusterLevel;
 use consensus::{ConsensusError, RaftGroup};
 use futures::TryStreamExt;
-use model::{ShardId, TimestampMs};
+use model::{ErrorReason, ShardId, TimestampMs};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use parking_lot::Mutex;
@@ -67,7 +67,8 @@ pub enum ShippingError {
         /// Name of the object.
         object: Path,
         /// What is wrong with it.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// Objects were deleted after the recovery began.
     #[error("the shipped log no longer reaches entry {0}: empty the disks and recover again")]

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use model::{ErrorCause, ErrorReason};
+
 /// Error of reading a cluster key or certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
@@ -11,7 +13,8 @@ pub enum CredentialsError {
         /// As it was configured.
         path: PathBuf,
         /// What is wrong with it.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// The cluster's name is no DNS name.
     #[error("the cluster's name {0:?} cannot be used in a certificate: use letters, digits and -")]
@@ -24,6 +27,6 @@ pub enum CredentialsError {
     Tls(Box<dyn std::error::Error + Send + Sync>),
 }
 
-pub(crate) fn in_file(path: &Path, error: &dyn std::fmt::Display) -> CredentialsError {
-    CredentialsError::File { path: path.to_owned(), reason: error.to_string() }
+pub(crate) fn in_file(path: &Path, error: impl Into<ErrorCause>) -> CredentialsError {
+    CredentialsError::File { path: path.to_owned(), reason: ErrorReason::from_cause(error) }
 }

@@ -43,8 +43,8 @@ impl ClusterKeys {
     pub fn open(file: &Path) -> Result<FollowedValue<Self>, CredentialsError> {
         let path = file.to_owned();
         FollowedValue::new("cluster key", move |files| {
-            let text = files.read(&path).map_err(|error| in_file(&path, &error))?;
-            Self::read(&text).map_err(|error| in_file(&path, &error))
+            let text = files.read(&path).map_err(|error| in_file(&path, error))?;
+            Self::read(&text).map_err(|error| in_file(&path, error))
         })
     }
 

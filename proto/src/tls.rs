@@ -11,6 +11,7 @@ mod errors;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use model::ErrorCause;
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::CertifiedKey;
@@ -66,17 +67,17 @@ struct PemReader<'a>(&'a mut FollowedFiles);
 
 impl PemReader<'_> {
     fn read(&mut self, path: &Path) -> Result<Vec<u8>, CredentialsError> {
-        self.0.read(path).map_err(|error| in_file(path, &error))
+        self.0.read(path).map_err(|error| in_file(path, error))
     }
 
     fn identity(&mut self, certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, CredentialsError> {
         let chain = self.read(certificate)?;
         let key = self.read(key)?;
-        identity(&chain, &key).map_err(|error| in_file(certificate, &error))
+        identity(&chain, &key).map_err(|error| in_file(certificate, error))
     }
 
     fn authorities(&mut self, path: &Path) -> Result<Vec<CertificateDer<'static>>, CredentialsError> {
-        certificates(&self.read(path)?).map_err(|error| in_file(path, &error))
+        certificates(&self.read(path)?).map_err(|error| in_file(path, error))
     }
 }
 
@@ -95,21 +96,21 @@ impl ClusterTls {
         let authorities = reader.authorities(&files.authorities)?;
         let name = format!("{}.{DOMAIN}", files.cluster);
         if !identity.cert.first().is_some_and(|own| alternative_names(own).contains(&name)) {
-            return Err(in_file(&files.certificate, &format!("it does not have the name {name}")));
+            return Err(in_file(&files.certificate, format!("it does not have the name {name}")));
         }
         let clients = ClientCertificates {
             authorities: Some(authorities.clone()),
             names: Some(vec![name.clone()]),
             are_required: true,
         };
-        let to_error = |error: &dyn std::fmt::Display| in_file(&files.authorities, error);
+        let to_error = |error: ErrorCause| in_file(&files.authorities, error);
         let acceptor =
-            Acceptor::new(Arc::clone(&identity), Some(clients)).map_err(|error| to_error(&error))?;
+            Acceptor::new(Arc::clone(&identity), Some(clients)).map_err(|error| to_error(error.into()))?;
         let mut roots = RootCertStore::empty();
         for authority in authorities {
-            roots.add(authority).map_err(|error| to_error(&error))?;
+            roots.add(authority).map_err(|error| to_error(error.into()))?;
         }
-        let dialer = Dialer::new(roots, Some(identity)).map_err(|error| to_error(&error))?;
+        let dialer = Dialer::new(roots, Some(identity)).map_err(|error| to_error(error.into()))?;
         let roles = Some(format!(".{name}"));
         let name =
             ServerName::try_from(name).map_err(|_| CredentialsError::ClusterName(files.cluster.clone()))?;

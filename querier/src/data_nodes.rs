@@ -31,7 +31,7 @@ use std::time::Duration;
 use api::QueryAdmission;
 use cluster::ClusterLevel;
 use futures::future::try_join_all;
-use model::{ErrorKind, ShardId};
+use model::{ErrorKind, ErrorReason, ShardId};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::error::{is_memory_short, is_unreachable, kind_of_status};
 use proto::store::scope::Of;
@@ -200,7 +200,9 @@ impl DataNodes {
 
     pub(crate) fn channel_of(&self, path: &PeerPath) -> Result<Channel, StorageError> {
         let channel = self.session.paths().channel(path);
-        channel.map_err(|error| StorageError::new(ErrorKind::Internal, service::chain(&error)))
+        channel.map_err(|error| {
+            StorageError::from_reason(ErrorKind::Internal, ErrorReason::new(service::chain(&error), error))
+        })
     }
 }
 

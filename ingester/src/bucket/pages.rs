@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cluster::{BlockPage, ClusterLevel, ControlState};
 use futures::{StreamExt, TryStreamExt, stream};
+use model::{ErrorCause, ErrorReason};
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 use serde::{Deserialize, Serialize};
@@ -44,13 +45,13 @@ pub(crate) struct StoredManifest {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ManifestError {
     #[error("{0}")]
-    Damaged(String),
+    Damaged(#[source] ErrorReason),
     #[error(transparent)]
     Store(#[from] object_store::Error),
 }
 
-fn damaged(reason: impl ToString) -> ManifestError {
-    ManifestError::Damaged(reason.to_string())
+fn damaged(cause: impl Into<ErrorCause>) -> ManifestError {
+    ManifestError::Damaged(ErrorReason::from_cause(cause))
 }
 
 pub(super) fn page_path(name: &str) -> Path {
@@ -162,7 +163,7 @@ async fn read_page(
         found => found?.bytes().await?,
     };
     let page = off_thread(move || BlockPage::decode(&bytes, digest)).await;
-    let page = page.map_err(|error| damaged(format!("{path}: {error}")))?;
+    let page = page.map_err(|error| ManifestError::Damaged(ErrorReason::with_context(&path, error)))?;
     page.map(Arc::new).ok_or_else(|| damaged(format!("{path} is damaged")))
 }
 
@@ -171,7 +172,7 @@ pub(super) struct DamagedPage {
     pub(super) name: String,
     /// What it should hold.
     pub(super) page: Arc<BlockPage>,
-    pub(super) reason: String,
+    pub(super) reason: ErrorReason,
 }
 
 /// Returns the pages of a manifest that are missing or damaged. Downloads only those that are not in `verified`.

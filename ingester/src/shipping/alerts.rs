@@ -48,7 +48,7 @@ pub(super) async fn find(objects: &dyn ObjectStore, uuid: &str) -> object_store:
 }
 
 fn missing() -> ShippingError {
-    ShippingError::Damaged { object: folder(ALERTS), reason: "the alert states are missing".to_owned() }
+    ShippingError::Damaged { object: folder(ALERTS), reason: "the alert states are missing".into() }
 }
 
 /// Runs until shutdown.

@@ -103,7 +103,7 @@ pub(crate) async fn ha_pairs(
             Ok(None) => {}
             // It stops only its own shard, whose replay names the remedy.
             Err(ShippingError::Damaged { object, reason }) => {
-                warn!(%object, error = reason, "cannot read the shipped HA pairs; using those of the manifest");
+                warn!(%object, error = reason.as_str(), "cannot read the shipped HA pairs; using those of the manifest");
             }
             Err(error) => return Err(error),
         }

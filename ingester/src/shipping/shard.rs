@@ -170,7 +170,7 @@ impl LogShipper for ShardShipper {
             }
             _ => Err(ShippingError::Damaged {
                 object: folder(&self.replica.shard.to_string()),
-                reason: format!("an object up to entry {shipped_index} is missing"),
+                reason: format!("an object up to entry {shipped_index} is missing").into(),
             }),
         }
     }

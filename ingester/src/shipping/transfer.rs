@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
+use model::ErrorReason;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 
@@ -69,6 +70,8 @@ pub(super) async fn download<T: Send + 'static>(
     }
     blocking(move || read(file)).await.map_err(|error| match error.kind() {
         io::ErrorKind::StorageFull => ShippingError::Spool(error),
-        _ => ShippingError::Damaged { object: object.location.clone(), reason: error.to_string() },
+        _ => {
+            ShippingError::Damaged { object: object.location.clone(), reason: ErrorReason::from_cause(error) }
+        }
     })
 }

@@ -66,7 +66,7 @@ impl Acceptor {
             clients = Some(ClientCertificates { authorities, names: None, are_required: true });
         }
         let file = files.client_authorities.as_ref().unwrap_or(&files.certificate);
-        Self::new(identity, clients).map_err(|error| in_file(file, &error))
+        Self::new(identity, clients).map_err(|error| in_file(file, error))
     }
 
     pub(super) fn new(

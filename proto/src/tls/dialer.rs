@@ -57,7 +57,7 @@ impl Dialer {
         match &files.authorities {
             Some(file) => {
                 for authority in reader.authorities(file)? {
-                    roots.add(authority).map_err(|error| in_file(file, &error))?;
+                    roots.add(authority).map_err(|error| in_file(file, error))?;
                 }
             }
             None => {

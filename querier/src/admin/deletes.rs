@@ -22,7 +22,7 @@ use cluster::{
     MatcherText, MemberRole, ShardDelete, StateError, delete,
 };
 use config::norn::BlockedQuery;
-use model::{ErrorKind, Matcher, NodeId, ShardId, TimeRange, TimestampMs};
+use model::{ErrorKind, ErrorReason, Matcher, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::ingest::ingest_client::IngestClient;
 use proto::ingest::{DeleteRequest, DeleteResponse};
 use proto::query::ReachRequest;
@@ -122,7 +122,9 @@ impl SeriesDeletes {
         let labels =
             self.data_nodes.session.state().settings.as_ref().and_then(|settings| settings.delete_labels());
         let order = DeleteOrder { id, selectors, labels, start_ms: range.start, end_ms: range.end };
-        order.check().map_err(|error| StorageError::new(ErrorKind::Invalid, error.to_string()))?;
+        order
+            .check()
+            .map_err(|error| StorageError::from_reason(ErrorKind::Invalid, ErrorReason::from_cause(error)))?;
         if self.data_nodes.session.state().catalogue.deletes().count() >= delete::DELETES_MAX {
             let max = delete::DELETES_MAX;
             return Err(unavailable(format!(
@@ -264,7 +266,8 @@ impl Admin for SeriesDeletes {
 
     async fn cancel_delete(&self, id: &str) -> Result<(), StorageError> {
         let invalid = |text| StorageError::new(ErrorKind::Invalid, text);
-        let id = DeleteId::try_from(id.to_owned()).map_err(|error| invalid(error.to_string()))?;
+        let id = DeleteId::try_from(id.to_owned())
+            .map_err(|error| StorageError::from_reason(ErrorKind::Invalid, ErrorReason::from_cause(error)))?;
         let state = self.data_nodes.session.state();
         if !state.catalogue.knows_delete(id) {
             return Err(StorageError::new(ErrorKind::NotFound, format!("there is no delete {id}")));

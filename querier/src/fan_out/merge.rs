@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::labels::quote;
-use model::{ErrorKind, LabelSet, Samples, TimeRange, TimestampMs};
+use model::{ErrorCause, ErrorKind, ErrorReason, LabelSet, Samples, TimeRange, TimestampMs};
 use promql::ORIGIN_LABEL;
 use selection::{
     ExternalLabels, PartSeries, ReplicaDedup, SeriesKind, ending_at, merge_replicas, merge_series, seamed,
@@ -21,8 +21,11 @@ use storage::{MemoryReservation, QuerySeries, SampleSource, SelectRequest, Serie
 use crate::sources::decoded::{DecodedSamples, SAMPLE_BYTES};
 use crate::sources::{HeldCluster, OriginRole, SeriesList, SeriesOrigin, SourceSeries};
 
-fn not_merged(error: impl std::fmt::Display) -> StorageError {
-    StorageError::new(ErrorKind::Internal, format!("series of clusters were not merged: {error}"))
+fn not_merged(error: impl Into<ErrorCause>) -> StorageError {
+    StorageError::from_reason(
+        ErrorKind::Internal,
+        ErrorReason::with_context("series of clusters were not merged", error),
+    )
 }
 
 /// Sorts lists into one, in which equal labels stay separate series.

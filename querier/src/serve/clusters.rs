@@ -11,7 +11,7 @@ use api::{AlertList, ApiError, Completeness, Queries, QueryAdmission, Targets, V
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use futures::{FutureExt as _, Stream};
-use model::{ErrorKind, IntervalAggregate, TimeRange};
+use model::{ErrorKind, ErrorReason, IntervalAggregate, TimeRange};
 use proto::clusters::clusters_server::Clusters as ClustersApi;
 use proto::clusters::scope::Completeness as WireCompleteness;
 use proto::clusters::{
@@ -189,7 +189,8 @@ impl ClustersService {
             let fragment = &fragment;
             async move {
                 let frames = engine.evaluate_fragment(view, fragment).await;
-                frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))
+                frames
+                    .map_err(|error| StorageError::from_reason(error.kind(), ErrorReason::from_cause(error)))
             }
         };
         let frames = self.read(scope, run).await?.unwrap_or_default();
@@ -210,9 +211,9 @@ impl ClustersService {
         admission: QueryAdmission,
         run: &impl Fn(Arc<FanOut>) -> F,
     ) -> Result<T, ApiError> {
-        let chosen = self
-            .choose_clusters(scope, admission)
-            .map_err(|error| StorageError::new(ErrorKind::Unavailable, error.to_string()))?;
+        let chosen = self.choose_clusters(scope, admission).map_err(|error| {
+            StorageError::from_reason(ErrorKind::Unavailable, ErrorReason::from_cause(error))
+        })?;
         Ok(run(Arc::new(chosen.fan_out(Vec::new()))).await?)
     }
 }

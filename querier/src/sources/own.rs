@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::Completeness;
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::{LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange};
+use model::{ErrorReason, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange};
 use promql::Engine;
 use storage::{
     ClusterRead, DataChanges, DataMark, FragmentEvaluator, FragmentResult, LabelRequest, QueryMemory,
@@ -144,7 +144,8 @@ impl FragmentEvaluator for OwnSource {
     ) -> Result<Option<FragmentResult>, StorageError> {
         let engine = self.engine.for_rules(self.view.admission.is_for_rule());
         let frames = engine.evaluate_fragment(Arc::new(self.view.clone()), &fragment).await;
-        let frames = frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))?;
+        let frames = frames
+            .map_err(|error| StorageError::from_reason(error.kind(), ErrorReason::from_cause(error)))?;
         Ok(frames.map(|frames| FragmentResult { frames, memory: None, origin: String::new() }))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::UsageSource;
 use async_trait::async_trait;
-use model::TimestampMs;
+use model::{ErrorReason, TimestampMs};
 use session::{ClusterSession, SessionError};
 use storage::StorageError;
 use tokio::sync::Mutex;
@@ -78,6 +78,8 @@ impl UsageSource for UsageSender {
             self.send().await?;
             self.session.read_usage(tenants.iter().map(ToString::to_string).collect()).await
         };
-        read.await.map_err(|error| StorageError::new(error.kind(), format!("cannot read the usage: {error}")))
+        read.await.map_err(|error| {
+            StorageError::from_reason(error.kind(), ErrorReason::with_context("cannot read the usage", error))
+        })
     }
 }

@@ -1,6 +1,6 @@
 //! Why bytes or text are no value of this crate. A refused command is a [`crate::StateError`].
 
-use model::RegexpError;
+use model::{ErrorReason, RegexpError};
 use serde::de::DeserializeOwned;
 
 use crate::delete::DELETE_SELECTORS_BYTES_MAX;
@@ -15,7 +15,8 @@ pub enum FormatError {
         /// What was expected.
         what: &'static str,
         /// The parser's message, with the position.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// They have a higher level than the reader.
     #[error(
@@ -76,5 +77,6 @@ fn release_to_start(release: &str) -> String {
 }
 
 pub(crate) fn decode_json<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, FormatError> {
-    serde_json::from_slice(bytes).map_err(|error| FormatError::Malformed { what, reason: error.to_string() })
+    serde_json::from_slice(bytes)
+        .map_err(|error| FormatError::Malformed { what, reason: ErrorReason::from_cause(error) })
 }

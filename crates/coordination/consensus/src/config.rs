@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::NodeId;
+use model::{ErrorReason, NodeId};
 use openraft::{Config, SnapshotPolicy};
 use wal::WalConfig;
 
@@ -122,7 +122,10 @@ impl HostConfig {
             install_snapshot_timeout: millis(self.snapshot_timeout),
             ..Config::default()
         };
-        config.validate().map(Arc::new).map_err(|error| ConsensusError::Config { reason: error.to_string() })
+        config
+            .validate()
+            .map(Arc::new)
+            .map_err(|error| ConsensusError::Config { reason: ErrorReason::from_cause(error) })
     }
 }
 

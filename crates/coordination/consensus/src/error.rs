@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use model::{ErrorKind, NodeId};
+use model::{ErrorKind, ErrorReason, NodeId};
 use wal::{GroupId, WalError};
 
 use crate::api::TransportError;
@@ -91,7 +91,8 @@ pub enum ConsensusError {
         /// Group that stopped.
         group: GroupId,
         /// Cause, for logs.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
     /// The log or a snapshot of the group was written by a newer binary.
     #[error("group {group}: {reason}")]
@@ -137,7 +138,8 @@ pub enum ConsensusError {
     #[error("invalid consensus configuration: {reason}")]
     Config {
         /// Contradiction in the configuration.
-        reason: String,
+        #[source]
+        reason: ErrorReason,
     },
 }
 

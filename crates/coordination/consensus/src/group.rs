@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::NodeId;
+use model::{ErrorCause, ErrorReason, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use openraft::raft::ClientWriteResponse;
@@ -106,8 +106,8 @@ impl RunningGroup {
         ConsensusError::NotLeader { group: self.id, leader }
     }
 
-    pub(crate) fn stopped(&self, reason: impl ToString) -> ConsensusError {
-        ConsensusError::Stopped { group: self.id, reason: reason.to_string() }
+    pub(crate) fn stopped(&self, cause: impl Into<ErrorCause>) -> ConsensusError {
+        ConsensusError::Stopped { group: self.id, reason: ErrorReason::from_cause(cause) }
     }
 
     /// Returns whether the Raft task is saving its vote for another node. If it led, it no longer does, but says so only once the

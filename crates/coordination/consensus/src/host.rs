@@ -12,7 +12,7 @@ use std::io;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use model::{NodeId, TimestampMs};
+use model::{ErrorReason, NodeId, TimestampMs};
 use openraft::storage::RaftLogStorage;
 use openraft::{Config, Raft};
 use parking_lot::Mutex;
@@ -188,18 +188,18 @@ impl RaftHost {
             follower_reports: Arc::clone(&follower_reports),
         };
         let mut store = LogStore::new(Arc::clone(&self.wal), log.clone(), Arc::clone(&election_timer));
-        let stopped = |reason: String| ConsensusError::Stopped { group: id, reason };
+        let stopped = |reason| ConsensusError::Stopped { group: id, reason };
         if let Some(vote) = promises.missing_vote(&log.state()) {
-            store.save_vote(&from_wal_vote(vote)).await.map_err(|error| stopped(error.to_string()))?;
+            store.save_vote(&from_wal_vote(vote)).await.map_err(ErrorReason::from_cause).map_err(stopped)?;
         }
         let is_fresh = initial.contains(&self.config.node)
-            && store.found(initial).await.map_err(|error| stopped(error.to_string()))?;
+            && store.found(initial).await.map_err(ErrorReason::from_cause).map_err(stopped)?;
         let config = Arc::clone(&self.raft_config);
         let starting = Raft::new(self.config.node.0, config, network, store, adapter);
         let raft = RaftRuntime::scope(execution.random(u64::from(id.0)), starting).await;
         let raft = raft.map_err(|fatal| match &*machine.shared.unreadable.borrow() {
             Some(unreadable) => ConsensusError::Unreadable { group: id, reason: unreadable.to_string() },
-            None => stopped(fatal.to_string()),
+            None => stopped(ErrorReason::from_cause(fatal)),
         })?;
         follower_reports.watch(raft.metrics());
         let running = RunningGroup {

@@ -144,7 +144,7 @@ pub(crate) fn check_append(
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> Result<(), ConsensusError> {
     if let Some(reason) = &*running.machine.shared.unreadable.borrow() {
-        return Err(running.stopped(reason));
+        return Err(running.stopped(reason.clone()));
     }
     let own = running.log.state();
     let Some(committed) = own.committed.map(from_wal_id) else { return Ok(()) };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use alertmanager_state::{CommandResult, response};
 use alerts::{AlertCommand, AlertingState, GroupAlertState};
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRole};
-use model::ErrorKind;
+use model::{ErrorCause, ErrorKind, ErrorReason};
 use proto::alerts::alert_book_client::AlertBookClient;
 use proto::alerts::{ChangeRequest, ReadRequest};
 use proto::connect::{Channel, Connector};
@@ -210,7 +210,8 @@ impl ControlClient {
                 let response = match response {
                     Ok(response) => tokio::time::timeout(ATTEMPT_TIMEOUT, response),
                     Err(invalid) => {
-                        return LeaderAttempt::Final(SessionError::Malformed(service::chain(&invalid)));
+                        let reason = ErrorReason::new(service::chain(&invalid), invalid);
+                        return LeaderAttempt::Final(SessionError::Malformed(reason));
                     }
                 };
                 let response = tokio::select! {
@@ -234,8 +235,8 @@ impl ControlClient {
     }
 }
 
-pub(crate) fn malformed(error: impl std::error::Error) -> SessionError {
-    SessionError::Malformed(error.to_string())
+pub(crate) fn malformed(error: impl Into<ErrorCause>) -> SessionError {
+    SessionError::Malformed(ErrorReason::from_cause(error))
 }
 
 /// Decides what follows from the result of one attempt.

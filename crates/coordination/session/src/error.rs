@@ -1,8 +1,8 @@
 //! Errors between a process and its cluster.
 
 use cluster::StateError;
-use model::ErrorKind;
 use model::labels::LabelError;
+use model::{ErrorKind, ErrorReason};
 use proto::connect::AddressError;
 use storage::StorageError;
 
@@ -36,7 +36,7 @@ pub enum SessionError {
     Unreadable(String),
     /// A response is malformed.
     #[error("{0}")]
-    Malformed(String),
+    Malformed(#[source] ErrorReason),
 }
 
 impl SessionError {

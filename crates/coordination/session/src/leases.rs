@@ -41,7 +41,7 @@ impl ClusterSession {
             ControlResponse::Leased { epoch } => epoch,
             other => {
                 let text = format!("unexpected response to a lease request: {other:?}");
-                return Err(SessionError::Malformed(text));
+                return Err(SessionError::Malformed(text.into()));
             }
         };
         let fence = LeaseFence { lease: name.to_owned(), epoch };

@@ -1,7 +1,7 @@
 //! The one error of the ports.
 
 use memory::{MemoryError, RequestMemoryError};
-use model::ErrorKind;
+use model::{ErrorKind, ErrorReason};
 
 /// An error from a port: a kind that says what the caller can do, and a message that names the location.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +45,11 @@ impl StorageError {
         self.source.as_ref().is_some_and(|source| source.is::<Indivisible>())
     }
 
+    /// Creates an error whose message is the reason's text, and which keeps the reason's cause.
+    pub fn from_reason(kind: ErrorKind, reason: ErrorReason) -> Self {
+        Self::with_source(kind, reason.to_string(), reason)
+    }
+
     /// Creates an error that keeps its source.
     pub fn with_source(
         kind: ErrorKind,
@@ -63,7 +68,7 @@ impl From<MemoryError> for StorageError {
 
 impl From<RequestMemoryError> for StorageError {
     fn from(error: RequestMemoryError) -> Self {
-        Self::new(ErrorKind::Unavailable, error.to_string())
+        Self::from_reason(ErrorKind::Unavailable, ErrorReason::from_cause(error))
     }
 }
 
@@ -77,5 +82,14 @@ mod tests {
         assert!(error.message.contains("7 bytes of memory that --query.max-memory-bytes allows"), "{error}");
         assert!(MemoryError::caused(&error));
         assert!(!MemoryError::caused(&StorageError::new(ErrorKind::LimitExceeded, "x")));
+    }
+
+    #[test]
+    fn a_reason_gives_its_text_and_keeps_its_cause() {
+        let reason = ErrorReason::with_context("cannot read", std::io::Error::other("no disk"));
+        let error = StorageError::from_reason(ErrorKind::Internal, reason);
+        assert_eq!(error.message, "cannot read: no disk");
+        let cause = error.source.as_ref().and_then(|reason| reason.source());
+        assert!(cause.is_some_and(|cause| cause.is::<std::io::Error>()));
     }
 }

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use access::{Caller, FollowedTenants};
 use config::{RelabelAction, RelabelRule};
-use model::{ErrorKind, MetricMetadata, TimestampMs};
+use model::{ErrorKind, ErrorReason, MetricMetadata, TimestampMs};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -313,7 +313,10 @@ pub(crate) async fn decode_off_thread<T: Send + 'static>(
     decode: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
 ) -> Result<T, StorageError> {
     tokio::task::spawn_blocking(decode).await.unwrap_or_else(|error| {
-        Err(StorageError::new(ErrorKind::Invalid, format!("the request body cannot be decoded: {error}")))
+        Err(StorageError::from_reason(
+            ErrorKind::Invalid,
+            ErrorReason::with_context("the request body cannot be decoded", error),
+        ))
     })
 }
 

@@ -16,6 +16,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use model::ErrorReason;
 use request_body::BodyError;
 use route_table::RouteTable;
 use storage::StorageError;
@@ -37,5 +38,5 @@ pub fn push_routes(intake: &Arc<Intake>, otlp: &OtlpReceiver, groups: Arc<dyn Pu
 }
 
 fn body_error(error: BodyError) -> StorageError {
-    StorageError::new(error.kind(), error.to_string())
+    StorageError::from_reason(error.kind(), ErrorReason::from_cause(error))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use access::Tenants;
 use config::RelabelRule;
-use model::ErrorKind;
+use model::{ErrorKind, ErrorReason};
 use parking_lot::Mutex;
 use scrape::{RelabelResult, relabel};
 use storage::{SeriesWrite, StorageError};
@@ -49,7 +49,9 @@ pub(super) async fn apply(
     }
     let relabeled =
         tokio::task::spawn_blocking(move || relabel_all(&rules, tenants.as_deref(), &sources, series)).await;
-    relabeled.map_err(|error| StorageError::new(ErrorKind::Internal, format!("relabeling failed: {error}")))
+    relabeled.map_err(|error| {
+        StorageError::from_reason(ErrorKind::Internal, ErrorReason::with_context("relabeling failed", error))
+    })
 }
 
 fn relabel_all(

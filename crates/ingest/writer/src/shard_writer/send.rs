@@ -15,7 +15,7 @@ use std::time::Duration;
 use batch::{BatchBuilder, BatchOutcome};
 use bytes::Bytes;
 use cluster::ClusterLevel;
-use model::{ErrorKind, ShardId};
+use model::{ErrorKind, ErrorReason, ShardId};
 use parking_lot::Mutex;
 use proto::append::AppendError;
 use proto::ingest::append_response::Result as Response;
@@ -228,8 +228,9 @@ impl ShardWriter {
         }
         streams.retain(|_, (_, append_stream)| !append_stream.is_dead());
         let channel = self.session.paths().channel(path);
-        let channel =
-            channel.map_err(|error| StorageError::new(ErrorKind::Internal, service::chain(&error)))?;
+        let channel = channel.map_err(|error| {
+            StorageError::from_reason(ErrorKind::Internal, ErrorReason::new(service::chain(&error), error))
+        })?;
         let (append_stream, task) = AppendStream::new(address.to_owned(), channel);
         self.stream_tasks.send(task).map_err(|_| writer_stopped())?;
         streams.insert(address.to_owned(), (path.clone(), append_stream.clone()));
