@@ -17,6 +17,7 @@ pub(crate) mod deletes;
 pub(crate) mod digests;
 pub(crate) mod early_cut;
 pub(crate) mod frozen;
+mod full_disk;
 pub(crate) mod handover;
 pub(crate) mod host;
 pub(crate) mod installs;

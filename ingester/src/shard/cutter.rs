@@ -34,6 +34,7 @@ use tracing::{info, warn};
 use super::builds::BlockBuilds;
 use super::command::ShardCommand;
 use super::early_cut::{EarlyCut, FREED_PERCENT_MIN};
+use super::full_disk::FullDiskTimer;
 use super::machine::SealedWindow;
 use super::replica::ShardReplica;
 use crate::limits::room::{HeadsPressure, HeadsRoom};
@@ -52,9 +53,6 @@ const ALARM_DELAY_MIN: Duration = Duration::from_secs(30);
 const ALLOWANCE_PART: i64 = 4;
 /// Deleted series are removed once they take this share of a head. Apply goes through all series for it.
 const DELETED_PERCENT_MIN: u64 = 1;
-/// With full disks, a head is cut once it has not changed for this long. Until then a replica with room may take over, or a
-/// snapshot may free enough.
-const FULL_DISK_DELAY: Duration = Duration::from_secs(10);
 
 /// The cutter of one shard.
 #[derive(Clone)]
@@ -90,6 +88,13 @@ pub(super) enum StepError {
 struct QuietPeriod {
     samples: u64,
     since: Instant,
+    full_disks: FullDiskTimer,
+}
+
+impl QuietPeriod {
+    fn begin(samples: u64) -> Self {
+        Self { samples, since: Instant::now(), full_disks: FullDiskTimer::default() }
+    }
 }
 
 /// What a cutter remembers between its steps.
@@ -121,7 +126,7 @@ impl WindowCutter {
             Duration::from_millis(self.settings.block_duration_ms as u64 / 100).clamp(ROUND_MIN, ROUND_MAX);
         let mut sealed = self.replica.sealed();
         let mut progress = CutterProgress {
-            quiet: QuietPeriod { samples: 0, since: Instant::now() },
+            quiet: QuietPeriod::begin(0),
             published_until_ms: TimestampMs::MIN,
             pending_drop: None,
         };
@@ -179,9 +184,9 @@ impl WindowCutter {
         window.clamp(ALARM_DELAY_MIN, ALARM_DELAY_MAX)
     }
 
-    /// Returns whether full disks refuse this shard's samples, and only a cut can still make room.
-    pub(super) fn is_stalled_by_disk(&self, unchanged_for: Duration) -> bool {
-        unchanged_for >= FULL_DISK_DELAY && self.replica.group.check_room().is_err()
+    /// Returns whether full disks refuse this shard's samples now.
+    pub(super) fn are_disks_full(&self) -> bool {
+        self.replica.group.check_room().is_err()
     }
 
     /// Returns how long after its end a window stays open, ms.
@@ -240,8 +245,9 @@ impl WindowCutter {
     async fn maybe_cut(&self, quiet: &mut QuietPeriod) -> Result<(), StepError> {
         let stats = self.replica.head().stats();
         if stats.samples != quiet.samples {
-            *quiet = QuietPeriod { samples: stats.samples, since: Instant::now() };
+            *quiet = QuietPeriod::begin(stats.samples);
         }
+        quiet.full_disks.record(self.are_disks_full());
         let Some(first_ms) = stats.min_ms else { return Ok(()) };
         let Some(last_ms) = stats.max_ms else { return Ok(()) };
         let quiet_ms = quiet.since.elapsed().as_millis() as i64;
@@ -279,7 +285,7 @@ impl WindowCutter {
         let duration_ms = self.settings.block_duration_ms;
         EarlyCut {
             pressure,
-            is_stalled_by_disk: self.is_stalled_by_disk(quiet.since.elapsed()),
+            is_stalled_by_disk: quiet.full_disks.is_stalled(),
             is_contained: has_room && self.room.recent_refusal().is_some(),
             takes_late_samples: self.replica.late().window_ms >= Some(duration_ms + self.allowance_ms()),
             duration_ms,
@@ -324,8 +330,7 @@ impl WindowCutter {
         let is_read = self.session.state().level >= ClusterLevel::KEPT_SAMPLES;
         // Nothing stays if there are no later samples, or memory or disk space is short.
         let goes_on = self.replica.head().stats().max_ms >= Some(end_ms);
-        let is_short = self.room.pressure(&self.replica) >= HeadsPressure::Near
-            || self.replica.group.check_room().is_err();
+        let is_short = self.room.pressure(&self.replica) >= HeadsPressure::Near || self.are_disks_full();
         // An early cut must free its series even if another shard has relieved the node meanwhile.
         let is_early = BlockRange::window_of(end_ms, self.settings.block_duration_ms).start < end_ms;
         if is_read && goes_on && !is_short && !is_early {

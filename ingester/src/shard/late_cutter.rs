@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use super::command::ShardCommand;
 use super::cutter::{RETRY_BACKOFF, StepError, WindowCutter, block_id};
+use super::full_disk::FullDiskTimer;
 use super::late::{self, FrozenLate};
 use super::late_budget::LateBudget;
 use super::machine::SealedWindow;
@@ -58,12 +59,14 @@ impl LateCutter {
         let shard = replica.shard;
         let mut check = self.cutter.session.alarm_check(Alarm::NoBlockPublished, self.cutter.alarm_delay());
         let mut progress = None;
+        let mut full_disks = FullDiskTimer::default();
         let mut backoff = RETRY_BACKOFF;
         loop {
             replica.group.ticks().next(ROUND).await;
             let late = replica.late();
             let samples = late.filling.as_ref().map(|head| head.stats().samples);
             progress = samples.map(|samples| FillingProgress::after(progress, samples));
+            full_disks.record(late.filling.is_some() && self.cutter.are_disks_full());
             if !replica.group.is_leader() {
                 check.report(None);
                 continue;
@@ -75,7 +78,7 @@ impl LateCutter {
                     }
                     self.finish(frozen).await
                 }
-                (None, Some((head, seen))) => self.maybe_cut(late::size_bytes(head), seen).await,
+                (None, Some((head, seen))) => self.maybe_cut(late::size_bytes(head), seen, full_disks).await,
                 (None, None) => Ok(()),
             };
             // A change of leader is no failure: the next one publishes the blocks.
@@ -95,14 +98,19 @@ impl LateCutter {
     }
 
     /// Proposes the cut of the late head when it is due.
-    async fn maybe_cut(&self, bytes: u64, progress: FillingProgress) -> Result<(), StepError> {
+    async fn maybe_cut(
+        &self,
+        bytes: u64,
+        progress: FillingProgress,
+        full_disks: FullDiskTimer,
+    ) -> Result<(), StepError> {
         let WindowCutter { replica, session, settings, .. } = &self.cutter;
         let FillingProgress { samples, began, grew } = progress;
         let is_old = began.elapsed() >= Duration::from_millis(settings.block_duration_ms as u64 / AGE_PART);
         let is_done = samples >= QUIET_SAMPLES_MIN && grew.elapsed() >= QUIET;
         if bytes >= self.budget.shard_bytes_max() {
             warn!(shard = %replica.shard, samples, bytes, "late head is full; its senders get 503 until it is published");
-        } else if is_old || is_done || self.cutter.is_stalled_by_disk(grew.elapsed()) {
+        } else if is_old || is_done || full_disks.is_stalled() {
             info!(shard = %replica.shard, samples, bytes, "cutting the late head");
         } else {
             return Ok(());
