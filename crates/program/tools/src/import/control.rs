@@ -167,7 +167,9 @@ impl ImportSession {
         match self.propose(&command).await? {
             ControlResponse::ImportDone => Ok(ClaimResult::Done),
             ControlResponse::ImportClaimed { epoch, outputs } => Ok(ClaimResult::Ours(epoch, outputs)),
-            other => Err(SessionError::Malformed(format!("unexpected response to an import: {other:?}"))),
+            other => {
+                Err(SessionError::Malformed(format!("unexpected response to an import: {other:?}").into()))
+            }
         }
     }
 
