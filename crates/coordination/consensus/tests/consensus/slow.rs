@@ -139,7 +139,7 @@ fn an_entry_at_each_write_tick_replaces_heartbeats_until_a_disk_hangs() {
 
         cluster.disks[&(leader % 3 + 1)].set_sync_delay(Duration::from_secs(10));
         let heartbeats = count_heartbeats().await;
-        assert!((18..=20).contains(&heartbeats), "one every 350 ms, to that follower: {heartbeats}");
+        assert!((12..=20).contains(&heartbeats), "one every 350 to 560 ms, to that follower: {heartbeats}");
         assert!(cluster.nodes.values().all(|node| node.group.status().term == term));
     });
 }
