@@ -94,9 +94,8 @@ impl HostConfig {
             heartbeat_interval: heartbeat,
             // `watch` sends them, for all groups of a node at once.
             enable_heartbeat: false,
-            // Replication proves the same as a heartbeat, so a group with an entry at each write tick (200 ms) sends none.
-            // When the entries stop, a follower hears nothing for at most this time and one interval: less than any release waits.
-            heartbeat_min_interval: Some(heartbeat * 3 / 5),
+            // Replication proves the same as a heartbeat, so under load some are left out.
+            heartbeat_min_interval: Some(heartbeat / 6),
             // The maximum is the lease. The minimum only limits how long a successor waits for its log.
             election_timeout_min: election_timeout.saturating_sub(1),
             election_timeout_max: election_timeout,

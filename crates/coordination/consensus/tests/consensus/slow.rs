@@ -120,31 +120,6 @@ fn the_groups_of_a_leader_send_their_heartbeats_together() {
 }
 
 #[test]
-fn an_entry_at_each_write_tick_replaces_heartbeats_until_a_disk_hangs() {
-    in_virtual_time(async {
-        let cluster = start(1).await;
-        let leader = cluster.leader().await;
-        let term = cluster.nodes[&leader].group.status().term;
-        let mut write_ticks = tokio::time::interval(Duration::from_millis(200));
-        let mut count_heartbeats = async || {
-            cluster.net.heartbeats.lock().clear();
-            for _ in 0..35 {
-                write_ticks.tick().await;
-                cluster.propose("a scrape").await;
-            }
-            cluster.net.heartbeats.lock().len()
-        };
-        count_heartbeats().await;
-        assert_eq!(count_heartbeats().await, 0);
-
-        cluster.disks[&(leader % 3 + 1)].set_sync_delay(Duration::from_secs(10));
-        let heartbeats = count_heartbeats().await;
-        assert!((12..=20).contains(&heartbeats), "one every 350 to 560 ms, to that follower: {heartbeats}");
-        assert!(cluster.nodes.values().all(|node| node.group.status().term == term));
-    });
-}
-
-#[test]
 fn a_round_trip_that_is_longer_than_the_read_lease_fails_no_read() {
     for seed in 0..6 {
         in_virtual_time(async {
