@@ -15,8 +15,6 @@ set -a
 : "${NORN_TEST_PROMQL_SCRIPTS:=$outside/conformance/prometheus-3.16}"
 : "${NORN_TEST_PARSER_CORPUS:=$outside/conformance/promql/parser_corpus.jsonl}"
 : "${CARGO_TARGET_DIR:=$cache/norn-target}"
-# Incremental state is of no use to a fresh clone. A panic names its line without debug information too.
-: "${CARGO_INCREMENTAL:=0}" "${CARGO_PROFILE_DEV_DEBUG:=false}"
 # Tests of whole clusters mostly wait, so more of them run at a time than there are cores.
 : "${RUST_TEST_THREADS:=$(($(nproc) + 2))}"
 set +a

@@ -2,8 +2,8 @@
 //! the first response, and memory.
 //!
 //! ```text
-//! cargo run --release -p gateway --example cold_start -- make DIR [BLOCKS] [SERIES]
-//! cargo run --release -p gateway --example cold_start -- start DIR
+//! cargo run --release -p gateway -F examples --example cold_start -- make DIR [BLOCKS] [SERIES]
+//! cargo run --release -p gateway -F examples --example cold_start -- start DIR
 //! ```
 //! `make` fills a directory with real two-hour blocks of four shards; `start` starts a gateway over them in its own
 //! process, with a control group in the same process.

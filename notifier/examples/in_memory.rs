@@ -2,7 +2,7 @@
 //! comparing it with Alertmanager by `amtool`.
 //!
 //! ```text
-//! cargo run -p notifier --example in_memory -- alertmanager.yml 9093
+//! cargo run -p notifier -F examples --example in_memory -- alertmanager.yml 9093
 //! ```
 
 use std::error::Error;

@@ -10,6 +10,7 @@ mod graph;
 mod manifest;
 mod sizes;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,12 +21,16 @@ use sizes::{LongFunction, SizeLimits};
 
 const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compactor", "ruler", "notifier"];
 
+/// The crate without code that gives dependencies the same features in every build of tests.
+const ALL_DEPENDENCIES: &str = "all_dependencies";
+
 /// The folders of `crates/`, lowest first; no crate may import one of a higher group.
 const GROUPS: [&str; 8] =
     ["base", "data", "coordination", "ingest", "query", "alerting", "integrations", "program"];
 
 /// A finer order of all crates, lowest first; a crate may import only crates of lower layers.
-const LAYERS: [&[&str]; 14] = [
+const LAYERS: [&[&str]; 15] = [
+    &[ALL_DEPENDENCIES],
     &["route_table", "seeded_random"],
     &["model"],
     &["service"],
@@ -314,9 +319,28 @@ fn crates_import_only_what_lies_below_them() {
         owners: &OWNERS,
         roles: &ROLES,
     };
-    let packages = graph::packages(&metadata());
+    let mut packages = graph::packages(&metadata());
+    // It lists the heavy dependencies without using them.
+    for package in packages.iter_mut().filter(|package| package.name == ALL_DEPENDENCIES) {
+        package.dependencies.clear();
+    }
     assert!(packages.len() > 20, "cargo metadata lists all crates, got {}", packages.len());
     assert_none(&graph::check(&packages, &rules));
+}
+
+#[test]
+fn one_crate_lists_all_external_dependencies() {
+    let packages = graph::packages(&metadata());
+    // Only the fuzzers' feature needs it, along with a C++ compiler.
+    let mut listed = BTreeSet::from(["libfuzzer-sys"]);
+    let mut used = BTreeSet::new();
+    for package in &packages {
+        let names = package.dependencies.iter().map(|dependency| dependency.name.as_str());
+        let external = names.filter(|name| packages.iter().all(|own| own.name != *name));
+        if package.name == ALL_DEPENDENCIES { listed.extend(external) } else { used.extend(external) }
+    }
+    let differing: Vec<_> = listed.symmetric_difference(&used).collect();
+    assert!(differing.is_empty(), "add or remove {differing:?} in tests/all_dependencies/Cargo.toml");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Measures what a snapshot transfer to a new replica costs: latency of proposals with and without it.
 //!
-//!     cargo run --profile dist -p consensus --example transfer [MEGABYTES_PER_SECOND]
+//!     cargo run --profile dist -p consensus -F examples --example transfer [MEGABYTES_PER_SECOND]
 //!
 //! Three hosts in one process with logs on the disk of the current directory; a state of 512 MiB in files of 1 MiB.
 

@@ -1,6 +1,6 @@
 //! Bytes per series that a head takes, by part, hour by hour, while two windows of two hours pass through it.
 //!
-//!     cargo run --profile dist -p head --example memory [SERIES]
+//!     cargo run --profile dist -p head -F examples --example memory [SERIES]
 //!
 //! Series as in `load`, scraped every 15 s. Resident memory counts this program's own lists too (8 bytes per series).
 

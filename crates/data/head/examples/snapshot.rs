@@ -1,6 +1,6 @@
 //! Measures how much a snapshot slows apply, how large it is, and how long a restart from it takes.
 //!
-//!     cargo run --profile dist -p head --example snapshot [SERIES] [HOURS]
+//!     cargo run --profile dist -p head -F examples --example snapshot [SERIES] [HOURS]
 //!
 //! Series as in `load`, scraped every 15 s for two hours. Then a snapshot is written by one thread while another
 //! applies scrapes in batches of 2,000 samples, as fast as that is true to time and as fast as it can.

@@ -1,6 +1,6 @@
 //! Measures replication: three nodes in this process, real gRPC, real disk. `bench/README.md` says how to read it.
 //!
-//! `cargo run --profile dist -p peers --example replication -- proposals|many [DIRECTORY]`
+//! `cargo run --profile dist -p peers -F examples --example replication -- proposals|many [DIRECTORY]`
 
 mod many;
 mod nodes;

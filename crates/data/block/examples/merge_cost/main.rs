@@ -1,9 +1,9 @@
 //! Measures the cost of a merge: seconds, bytes, and peak memory.
 //!
 //! ```text
-//! cargo run --profile dist -p block --example merge_cost -- make DIR [SERIES] [BLOCKS]
-//! cargo run --profile dist -p block --example merge_cost -- merge DIR [LEVEL] [INPUTS]
-//! cargo run --profile dist -p block --example merge_cost -- downsample DIR [SECONDS] [INPUTS]
+//! cargo run --profile dist -p block -F examples --example merge_cost -- make DIR [SERIES] [BLOCKS]
+//! cargo run --profile dist -p block -F examples --example merge_cost -- merge DIR [LEVEL] [INPUTS]
+//! cargo run --profile dist -p block -F examples --example merge_cost -- downsample DIR [SECONDS] [INPUTS]
 //! ```
 //! `make` fills a directory with blocks of two hours at 15 s, one process; `merge` merges them, this many at a time,
 //! and replaces them with the results: another process, so that its memory is that of the merge alone. A day of 100,000
