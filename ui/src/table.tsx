@@ -26,9 +26,11 @@ export interface TableProps<T> {
   id: (row: T, at: number) => string;
   chosen?: string | undefined;
   rowsAtFirst?: number;
+  /** Whether rows become records on a phone; by default, if there are many columns. */
+  isWide?: boolean;
 }
 
-export function DataTable<T>({ label, rows, columns, id, chosen, rowsAtFirst = ROWS }: TableProps<T>) {
+export function DataTable<T>({ label, rows, columns, id, chosen, rowsAtFirst = ROWS, isWide = columns.length > NARROW_COLUMNS_MAX }: TableProps<T>) {
   const [order, setOrder] = useState<{ at: number; isDown: boolean } | null>(null);
   const [rowsMax, setRowsMax] = useState(rowsAtFirst);
   const by = order ? columns[order.at]?.sort : undefined;
@@ -42,7 +44,7 @@ export function DataTable<T>({ label, rows, columns, id, chosen, rowsAtFirst = R
   const press = (at: number) =>
     setOrder((old) => (old?.at === at ? { at, isDown: !old.isDown } : { at, isDown: columns[at]?.isNumber ?? false }));
   return (
-    <div className={`table-wrap${columns.length > NARROW_COLUMNS_MAX ? ' stacks' : ''}`} role="group" aria-label={label} tabIndex={0}>
+    <div className={`table-wrap${isWide ? ' stacks' : ''}`} role="group" aria-label={label} tabIndex={0}>
       {/* The roles are said, since tables whose cells are no table cells any more lose them. */}
       <table className="data" role="table">
         <thead role="rowgroup">

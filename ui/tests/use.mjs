@@ -165,10 +165,10 @@ const steps = {
   async 'watch an ingester die, and its shards move'() {
     const page = await open('cluster');
     await rows(page).first().waitFor();
-    const gone = rows(page).filter({ hasText: 'gone' }).first();
-    assert.equal(await gone.count(), 0);
+    const dead = rows(page).filter({ hasText: 'dead' }).first();
+    assert.equal(await dead.count(), 0);
     process.kill(Number(process.env.INGESTER_PID), 'SIGKILL');
-    await gone.waitFor();
+    await dead.waitFor();
     await page.waitForFunction(() => /(\d+) of \1 shards have a leader/.test(document.body.textContent));
   },
 };

@@ -8,7 +8,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.container }} of {{ $labels.pod }} does not answer"
+          summary: "{{ with $labels.container }}{{ . }} of {{ end }}{{ or $labels.pod $labels.instance }} does not answer"
       - alert: NornShardWithoutLeader
         expr: max by (namespace, shard) (norn_ingester_shard_is_leader) == 0
         for: 1m
@@ -24,12 +24,12 @@ groups:
         annotations:
           summary: "A replica of shard {{ $labels.shard }} lacks {{ $value }} entries and does not catch up"
       - alert: NornIngesterUnhealthy
-        expr: max by (namespace, pod, part, peer) (norn_ingester_unhealthy) > 0
+        expr: max by (namespace, pod, instance, part, peer) (norn_ingester_unhealthy) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
-            The {{ $labels.part }} of {{ $labels.pod }}{{ with $labels.peer }} to {{ . }}{{ end }} is slow or does not work
+            The {{ $labels.part }} of {{ or $labels.pod $labels.instance }}{{ with $labels.peer }} to {{ . }}{{ end }} is slow or does not work
       - alert: NornReplicasShareZone
         expr: max by (namespace) (norn_cluster_groups_sharing_zone) > 0
         for: 1h
@@ -43,11 +43,11 @@ groups:
         annotations:
           summary: "Blocks do not reach the bucket; the disks of the ingesters fill"
       - alert: NornBlockUploadsFail
-        expr: sum by (namespace, pod) (increase(norn_ingester_block_cut_failures_total[15m])) > 5
+        expr: sum by (namespace, pod, instance) (increase(norn_ingester_block_cut_failures_total[15m])) > 5
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.pod }} cannot bring a block to the bucket"
+          summary: "{{ or $labels.pod $labels.instance }} cannot bring a block to the bucket"
       - alert: NornBucketFenced
         expr: max by (namespace) (norn_ingester_bucket_fenced) > 0
         for: 1m
@@ -103,23 +103,25 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            New series of {{ if $labels.value }}{{ $labels.label }} {{ $labels.value }} are refused: it is at its limit
+            New series of {{ if eq $labels.label "__name__" }}{{ $labels.value }} are refused:
+            it grew most in heads that are almost full, or its labels are too large
+            {{- else if $labels.value }}{{ $labels.label }} {{ $labels.value }} are refused: it is at its limit
             {{- else }}all teams are refused: the cluster or a shard is at its limit, or heads are full{{ end }}
       - alert: NornHeadsAlmostFull
-        expr: max by (namespace, pod) (norn_limit_heads_bytes / norn_limit_heads_bytes_max) > 0.8
+        expr: max by (namespace, pod, instance) (norn_limit_heads_bytes / norn_limit_heads_bytes_max) > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The heads of {{ $labels.pod }} have {{ $value | humanizePercentage }} of their memory; beyond, no series is added"
+          summary: "The heads of {{ or $labels.pod $labels.instance }} have {{ $value | humanizePercentage }} of their memory; beyond, no series is added"
       - alert: NornConfigurationRejected
         expr: prometheus_config_last_reload_successful{job="norn"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.container }} of {{ $labels.pod }} goes on with its old configuration: the new one is not valid"
+          summary: "{{ with $labels.container }}{{ . }} of {{ end }}{{ or $labels.pod $labels.instance }} goes on with its old configuration: the new one is not valid"
       - alert: NornDiscoveryFails
         expr: norn_discovery_failing > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.pod }} cannot look for targets in {{ $value }} places; the last ones stay"
+          summary: "{{ or $labels.pod $labels.instance }} cannot look for targets in {{ $value }} places; the last ones stay"

@@ -52,3 +52,18 @@ tests:
             exp_annotations:
               summary: "New series of all teams are refused: the cluster or a shard is at its limit, or heads are full"
       - {alertname: NornSeriesRefused, eval_time: 20m}
+  - input_series:
+      - {series: 'up{job="norn",instance="a:9090"}', values: 0x10}
+      - {series: 'norn_limit_refused_samples_total{label="__name__",value="clicks"}', values: 0+1x10}
+    alert_rule_test:
+      - alertname: NornProcessDown
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: norn, instance: "a:9090"}
+            exp_annotations: {summary: "a:9090 does not answer"}
+      - alertname: NornSeriesRefused
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, label: __name__, value: clicks}
+            exp_annotations:
+              summary: "New series of clicks are refused: it grew most in heads that are almost full, or its labels are too large"

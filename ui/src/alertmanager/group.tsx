@@ -3,6 +3,7 @@
 import { useState } from 'react';
 import { Link } from 'react-router';
 
+import { isAlarm, RunbookLink } from '../alarms';
 import { LinkThere } from '../clusters/elsewhere';
 import { ago, count, duration } from '../format';
 import { type Column, DataTable, LabelList, Long, Pill } from '../parts';
@@ -49,8 +50,21 @@ function annotation(name: string, text: string) {
   );
 }
 
+const isOfAlarm = ({ source }: Triaged) => source !== undefined && isAlarm(source.rule);
+
+/** All annotations, the summary first. */
+function annotations(alert: Triaged) {
+  const sorted = Object.entries(alert.annotations).toSorted(([a], [b]) => Number(b === 'summary') - Number(a === 'summary'));
+  return sorted.map(([name, text]) => (
+    <div key={name} className="annotation">
+      {name === 'runbook_url' && isOfAlarm(alert) ? <RunbookLink name={alert.labels.alertname ?? ''} /> : annotation(name, text)}
+    </div>
+  ));
+}
+
 const COLUMNS: Column<Triaged>[] = [
   { title: 'Labels', cell: (alert) => <LabelList labels={alert.labels} without={['alertname']} /> },
+  { title: 'Annotations', cell: annotations },
   {
     title: 'State',
     cell: (alert) => (
@@ -62,15 +76,16 @@ const COLUMNS: Column<Triaged>[] = [
     sort: (alert) => alert.rank,
   },
   { title: 'Active since', isNumber: true, cell: (alert) => ago(alert.activeAt ?? ''), sort: (alert) => Date.parse(alert.activeAt ?? '') },
-  { title: 'Annotations', cell: (alert) => Object.entries(alert.annotations).map(([name, text]) => <div key={name} className="annotation">{annotation(name, text)}</div>) },
-  { title: 'Value', isNumber: true, cell: (alert) => alert.value && String(Number(alert.value.replace('Inf', 'Infinity'))), sort: (alert) => Number(alert.value) },
+  { title: 'Value', isNumber: true, cell: (alert) => !isOfAlarm(alert) && alert.value && String(Number(alert.value.replace('Inf', 'Infinity'))), sort: (alert) => Number(alert.value) },
 ];
 
 /** The cluster of an alert, and the graph that its rule saw there. */
 const CLUSTER_COLUMN: Column<Triaged> = {
   title: 'Cluster',
   cell: (alert) =>
-    alert.source && (
+    !alert.source || isOfAlarm(alert) ? (
+      clusterName(alert)
+    ) : (
       <Link className="nowrap" to={ruleLink(alert.source.group, alert.source.rule)} title="The graph as this cluster's rule sees it">
         {clusterName(alert) || 'unknown'}
       </Link>
@@ -104,7 +119,7 @@ function Notifications({ alert, knowledge }: { alert: Triaged; knowledge: Knowle
 
 /** Each expression of a rule once: clusters may differ in it. */
 function Expressions({ sources }: { sources: RuleSource[] }) {
-  const distinct = new Map(sources.toReversed().map((source) => [`${source.rule.duration} ${source.rule.query}`, source]));
+  const distinct = new Map(sources.filter(({ rule }) => !isAlarm(rule)).toReversed().map((source) => [`${source.rule.duration} ${source.rule.query}`, source]));
   return [...distinct].map(([key, { group, rule }]) => (
     <div key={key}>
       <Link className="mono" to={ruleLink(group, rule)}>
@@ -146,7 +161,7 @@ export function Group({ of, knowledge, areMany, isOpenAtFirst }: GroupProps) {
   const undelivered = number((alert) => alert.isUndelivered);
   const counts = { firing: number(({ state }) => state === 'firing'), suppressed: number((alert) => alert.isSuppressed), pending: number(({ state }) => state !== 'firing') };
   const summary = Object.entries(counts).flatMap(([state, many]) => (many > 0 ? [`${count(many)} ${state}`] : []));
-  const origin = sources[0] ? `group ${sources[0].group.name}` : 'sent to the Alertmanager';
+  const origin = !sources[0] ? 'sent to the Alertmanager' : isAlarm(sources[0].rule) ? 'built-in alarm' : `group ${sources[0].group.name}`;
   return (
     <section className="card alert-group" aria-label={name}>
       <h2>

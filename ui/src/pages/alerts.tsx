@@ -6,12 +6,13 @@ import { useDeferredValue, useMemo, useState } from 'react';
 import { Link } from 'react-router';
 
 import { useAddressField } from '../address';
+import type { RulesAndAlarms } from '../alarms';
 import { readFilter } from '../alertmanager/filter';
 import { Group, severityTone } from '../alertmanager/group';
 import { type Knowledge, useKnowledge } from '../alertmanager/knowledge';
 import { type AlertGroup, bySeverity, clusterName, select, triage, type Triaged } from '../alertmanager/triage';
 import { FailedNotifications, FailingRules } from '../alertmanager/trouble';
-import { type RuleGroup, useApi } from '../api';
+import { useApi } from '../api';
 import { LinksThere, otherClusters } from '../clusters/elsewhere';
 import { useClusters, useIsOwnChosen, useOwnAmongMany } from '../clusters/known';
 import { count, plural } from '../format';
@@ -34,18 +35,19 @@ const STATES = {
 const STATE_CHOICES = [{ value: '', label: 'all' }, ...Object.keys(STATES)];
 
 export default function AlertsPage() {
-  const answer = useApi<{ groups: RuleGroup[] }>('rules', { type: 'alert' }, EVERY_MS);
+  const answer = useApi<RulesAndAlarms>('rules', { type: 'alert' }, EVERY_MS);
   const { knowledge, isPending, error } = useKnowledge();
   return (
     <Page title="Alerts">
       <FailedNotifications />
       {error ? <Fault error={error} title="Notification status is unavailable" /> : null}
-      <Answered of={answer}>{({ groups }) => (isPending ? <Loading /> : <Overview ruleGroups={groups} knowledge={knowledge} />)}</Answered>
+      <Answered of={answer}>{(listed) => (isPending ? <Loading /> : <Overview listed={listed} knowledge={knowledge} />)}</Answered>
     </Page>
   );
 }
 
-function Overview({ ruleGroups, knowledge }: { ruleGroups: RuleGroup[]; knowledge: Knowledge | undefined }) {
+function Overview({ listed, knowledge }: { listed: RulesAndAlarms; knowledge: Knowledge | undefined }) {
+  const ruleGroups = useMemo(() => [...listed.groups, ...(listed.alarms ?? [])], [listed]);
   const areMany = useClusters().known.areMany || ruleGroups.some(({ cluster }) => cluster?.own === false);
   const isOwnChosen = useIsOwnChosen() || ruleGroups.some(({ cluster }) => cluster?.own);
   const groups = useMemo(() => triage(ruleGroups, knowledge, { areMany, isOwnChosen }), [ruleGroups, knowledge, areMany, isOwnChosen]);

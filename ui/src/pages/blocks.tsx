@@ -3,6 +3,7 @@
 import { Button, NativeSelect } from '@mantine/core';
 import { useMemo, useState } from 'react';
 
+import { AlarmNotices } from '../alarms';
 import { type Block, type Blocks, useApi } from '../api';
 import { bytes, count, duration, plural, time } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, Page, Pill, Stats } from '../parts';
@@ -42,6 +43,7 @@ export default function BlocksPage() {
   );
   return (
     <Page title="Blocks">
+      <AlarmNotices names={['NornBucketHeartbeatFailing', 'NornNoBlockPublished']} />
       <Answered of={blocks}>
         {({ total, blocks: all }) => {
           if (total === 0) {

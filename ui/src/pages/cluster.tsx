@@ -159,7 +159,7 @@ function Overview({ told }: { told: Cluster }) {
   );
 }
 
-const TONES = { live: 'good', draining: 'warn', gone: 'bad', 'no answer': 'bad' } as const;
+const TONES = { live: 'good', draining: 'warn', dead: 'bad', 'no answer': 'bad' } as const;
 
 function Members({ told }: { told: Cluster }) {
   const hasZones = told.members.some((member) => member.zone !== '');
@@ -167,7 +167,7 @@ function Members({ told }: { told: Cluster }) {
   const zones = [...new Set(told.members.map((member) => member.zone))].sort().map((zone) => `${zone || 'no zone'}: ${liveIn(zone)} live`);
   const silent = silentOf(told);
   const stateOf = (member: Member) => {
-    if (!member.live) return 'gone';
+    if (!member.live) return 'dead';
     if (silent.has(member.node)) return 'no answer';
     return member.draining ? 'draining' : 'live';
   };
@@ -188,7 +188,7 @@ function Members({ told }: { told: Cluster }) {
     { title: 'HTTP', cell: (member) => <span className="mono">{member.httpAddress}</span> },
     { title: 'gRPC', cell: (member) => <span className="mono">{member.grpcAddress}</span> },
   ];
-  // Those that are gone come first: they are what a person looks for.
+  // Those that are dead come first: they are what a person looks for.
   const isThere = (member: Member) => Number(member.live && !silent.has(member.node));
   const rows = [...told.members].sort((a, b) => isThere(a) - isThere(b) || a.role.localeCompare(b.role) || a.node - b.node);
   return (
@@ -241,7 +241,7 @@ function Replicas({ of }: { of: Replica[] }) {
   return of.map((replica) => {
     const lag = lagOf(replica, of);
     const tone = !replica.live || lag === null || replica.state === 'failed' ? 'bad' : lag > LAG_MAX ? 'warn' : replica.state === 'leader' ? 'good' : '';
-    const state = !replica.live ? 'gone' : replica.leaving ? 'leaving' : (replica.state ?? 'does not answer');
+    const state = !replica.live ? 'dead' : replica.leaving ? 'leaving' : (replica.state ?? 'does not answer');
     return (
       <div key={replica.node} style={{ marginBottom: 2 }}>
         <Pill tone={tone}>

@@ -104,7 +104,7 @@ export default function DiscoveryPage() {
                 const dropped = rows.filter((one) => one.labels === null).length;
                 return (
                   <Card key={pool} title={pool} aside={`${plural(rows.length - dropped, 'target')} scraped${areMany && dropped === 0 ? '' : `, ${dropped} dropped`}`}>
-                    <DataTable label={`Discovered for ${pool}`} rows={rows} columns={COLUMNS} id={(_, at) => String(at)} />
+                    <DataTable label={`Discovered for ${pool}`} rows={rows} columns={COLUMNS} id={(_, at) => String(at)} isWide />
                   </Card>
                 );
               })}

@@ -2,6 +2,7 @@
 
 import { Link } from 'react-router';
 
+import { AlarmNotices } from '../alarms';
 import { type LimitedValue, type Limits, useApi } from '../api';
 import { mayRead, useCaller } from '../caller';
 import { count, duration, labelName, quoted } from '../format';
@@ -16,6 +17,7 @@ export default function LimitsPage() {
   const hasCardinality = mayRead(useCaller(), 'all tenants');
   return (
     <Page title="Series limits" aside={hasCardinality && <Link to="/cardinality">Explore cardinality</Link>}>
+      <AlarmNotices names={['NornSamplesDropped']} />
       <Answered of={limits}>
         {(told) => {
           const full = told.fullIngesters.length > 0 && (
@@ -27,8 +29,8 @@ export default function LimitsPage() {
             return (
               <>
                 {full}
-                <Empty title="No limits are set">
-                  Name a label and a limit under norn.limits in the configuration file, such as {'{label: namespace, series: 200000}'}.
+                <Empty title="Only memory limits the series">
+                  When heads are almost full, the metric that grew most is refused first. To limit each team, name a label and a limit under norn.limits in the configuration file, such as {'{label: namespace, series: 200000}'}.
                 </Empty>
               </>
             );

@@ -1,6 +1,7 @@
 // Which clusters a query asked for what, and why it left others out.
 
-import type { ClusterRead, Explanation } from '../api';
+import { type Cluster, type ClusterRead, type Explanation, useApi } from '../api';
+import { useClusters } from '../clusters/known';
 import { bytes, seconds } from '../format';
 import { type Column, DataTable, Pill } from '../parts';
 
@@ -48,8 +49,12 @@ function summary(clusters: ClusterRead[]): string {
 
 export function AskedClusters({ explanation, isOpen = false }: { explanation: Explanation; isOpen?: boolean }) {
   const { pushed, clusters: told = [] } = explanation;
+  const { own } = useClusters().known;
+  const configuredName = useApi<Cluster>('status/cluster').data?.data.name;
+  // The own cluster is listed first, and is called as in the header.
+  const nameOf = ({ name }: ClusterRead, at: number) => (at === 0 && name === configuredName ? own : name);
   // How long the own cluster took stands with what it evaluated.
-  const clusters = told.map((one) => ({ ...one, seconds: one.seconds || pushed.find(({ owner }) => owner === one.owner)?.seconds }));
+  const clusters = told.map((one, at) => ({ ...one, name: nameOf(one, at), seconds: one.seconds || pushed.find(({ owner }) => owner === one.owner)?.seconds }));
   if (clusters.length === 0) return null;
   const columns: Column<ClusterRead>[] = [
     { title: 'Cluster', cell: (one) => <strong>{one.name}</strong>, sort: (one) => one.name },
