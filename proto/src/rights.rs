@@ -48,6 +48,8 @@ const RIGHTS: [(&[&str], &[&str]); 10] = [
         &[
             "/norn.alerts.v1.AlertBook/Change",
             "/norn.alerts.v1.AlertBook/Read",
+            "/norn.query.v1.CatchUp/Input",
+            "/norn.query.v1.CatchUp/Stored",
             "/norn.query.v1.Query/Instant",
         ],
     ),

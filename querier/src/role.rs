@@ -14,6 +14,7 @@ use api::{BlockList, Queries, QueryApi, QueryPorts, RulesSource, TargetsSource};
 use model::TimestampMs;
 use proto::backfill::backfill_server::BackfillServer;
 use proto::clusters::clusters_server::ClustersServer;
+use proto::query::catch_up_server::CatchUpServer;
 use proto::query::query_server::QueryServer;
 use route_table::RouteTable;
 use service::ServiceContext;
@@ -30,6 +31,7 @@ use crate::local::view::ClusterViews;
 use crate::metrics::{EntryMetrics, QuerierMetrics};
 use crate::query_log::{NotedQueries, QueryLog};
 use crate::serve::backfill::BackfillService;
+use crate::serve::catch_up::CatchUpService;
 use crate::serve::clusters::ClustersService;
 use crate::serve::rules::InstantService;
 use crate::serve::thanos::ThanosServices;
@@ -191,7 +193,13 @@ impl QuerierRole {
             clusters: Arc::clone(&self.clusters),
             deletes: self.admin(),
         };
-        Some(Routes::new(QueryServer::new(service)).add_service(BackfillServer::new(backfill)))
+        let catch_up = CatchUpService {
+            queries: Arc::clone(&self.queries),
+            clusters: Arc::clone(&self.clusters),
+            tenants: self.config.tenants.clone(),
+        };
+        let routes = Routes::new(QueryServer::new(service)).add_service(BackfillServer::new(backfill));
+        Some(routes.add_service(CatchUpServer::new(catch_up)))
     }
 
     fn admin(&self) -> Option<Arc<SeriesDeletes>> {

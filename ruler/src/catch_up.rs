@@ -2,18 +2,19 @@
 //!
 //! 1. The worker notes each current slot. Those that it skipped, or at which a rule got no answer, join the `backlog`.
 //! 2. The alert state says up to which slot the former ruler had come, so the slots since then join it too. So do those at which a group
-//!    whose results this one reads has added some (`producers`), and those whose input has arrived late (`late_arrivals`, `late_input`).
-//! 3. While the current slots succeed, and once the producers have come as far, a slot's missing results are stored (`fill`).
+//!    whose results this one reads has added some (`producers`).
+//! 3. Once current slots succeed and the producers have come as far, the `evidence` for the oldest run of slots is gathered.
 //!    A group whose next slot is far off does not wait for it, but probes with its oldest missed one.
-//! 4. The progress is committed periodically, and as soon as the backlog is empty.
+//! 4. Each slot gets the results whose input is complete (`fill`). The others stay missing, and the group's status shows that.
+//! 5. The progress is committed periodically, and as soon as the backlog is empty.
 //!
-//! Invariants: no stored sample changes; no slot is evaluated from before the rules were as they are now; a current evaluation waits for
-//! nothing here. Nothing happens below the cluster level that stores the progress.
+//! Invariants: no stored sample changes; no slot is filled from before the last edit of the rules, or the last delete; a timer may give a
+//! slot up, but never lets one be filled; a current evaluation waits for nothing here. Nothing happens below the cluster level that stores
+//! the progress.
 
 mod backlog;
+mod evidence;
 mod fill;
-mod late_arrivals;
-mod late_input;
 mod producers;
 
 use std::collections::VecDeque;
@@ -32,11 +33,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use self::backlog::{CatchUpPace, NextSlot, SlotBacklog, SlotOutcome};
+use self::evidence::OutageEvidence;
+pub(crate) use self::evidence::read_delete_mark;
 use self::fill::SlotFiller;
-use self::late_arrivals::LateArrivals;
-use self::late_input::{LateInput, LateSlots};
 use self::producers::GroupProducers;
+use crate::RulerError;
 use crate::group::EvaluationEnd;
+use crate::late_input::{LateArrivals, LateInput};
 use crate::load::{ConfiguredGroups, LoadedGroup};
 use crate::metrics::CatchUpMetrics;
 use crate::query::LiveQueriers;
@@ -57,8 +60,12 @@ const SYNC_SLOTS_MAX: i64 = 20;
 const FILLED_SHOWN_MS: i64 = 3 * SYNC_INTERVAL_MS_MAX;
 /// The longest pause after a failed read of the progress, and before a producer is asked again.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// The pause before each probe. After a restart, it also lets a sender's backlog be noticed first.
+/// The pause before each probe.
 const PROBE_PAUSE: Duration = Duration::from_secs(15);
+/// How long slots wait for overdue samples before they are given up. Senders retry after a minute at most by default.
+const SENDER_WAIT_MAX: Duration = Duration::from_secs(120);
+const DELETED_REASON: &str = "series were deleted since then";
+const TOO_OLD_REASON: &str = "they are older than --rules.catch-up-max-age or the out-of-order window";
 
 /// The missed slots of one group, shared by its worker and its catch-up.
 pub(crate) type SharedBacklog = watch::Sender<SlotBacklog>;
@@ -98,6 +105,8 @@ struct HeldCatchUp {
     filler: SlotFiller,
     producers: GroupProducers,
     late_input: LateInput,
+    /// That of the oldest outage, once it is gathered.
+    evidence: Option<OutageEvidence>,
     /// How often the oldest slot has failed.
     failures: usize,
 }
@@ -130,18 +139,36 @@ impl GroupCatchUp {
     }
 
     /// Notes a current slot that was evaluated.
-    pub(crate) fn note_slot(&self, backlog: &SharedBacklog, slot_ms: TimestampMs, end: EvaluationEnd) {
+    pub(crate) fn note_slot(
+        &self,
+        backlog: &SharedBacklog,
+        slot_ms: TimestampMs,
+        began: Instant,
+        end: EvaluationEnd,
+    ) {
         if self.group().recording_rules().next().is_none() {
             return;
         }
-        let mut abandoned = 0;
         backlog.send_modify(|backlog| {
-            backlog.note_current(slot_ms, end);
-            abandoned = backlog.abandon_before(self.oldest_slot_ms(slot_ms));
+            backlog.note_current(slot_ms, began, end);
+            for slots in backlog.abandon_before(self.oldest_slot_ms(slot_ms)).as_slice() {
+                self.show_missing(*slots, TOO_OLD_REASON);
+            }
         });
-        if abandoned > 0 && self.ports.max_age_ms > 0 {
-            let LoadedGroup { file, name: group, .. } = self.group();
-            warn!(file, group, abandoned, "missed evaluations are too old to be made up for");
+    }
+
+    /// Shows slots that were given up in the group's status, and logs where each run of them begins.
+    fn show_missing(&self, slots: TimeRange, reason: &str) {
+        let LoadedGroup { file, name: group, query_offset_ms, .. } = self.group();
+        let time = TimeRange::new(slots.start - *query_offset_ms, slots.end - *query_offset_ms);
+        if self.status.note_missing(time, reason) {
+            warn!(
+                file,
+                group,
+                from_ms = time.start.0,
+                reason,
+                "missed evaluations are not made up for; see the page Rules"
+            );
         }
     }
 
@@ -152,9 +179,9 @@ impl GroupCatchUp {
         }
         drop(self.session().watch().wait_for(|state| state.level >= ClusterLevel::RECORDING_PROGRESS).await);
         let right = GroupRight { group: self.group().lease(), epoch };
-        let progress = loop {
+        let (progress, delete_mark) = loop {
             match self.take_over(&right, &backlog).await {
-                Ok(progress) => break progress,
+                Ok(taken) => break taken,
                 Err(error) => {
                     warn!(lease = right.group, %error, "cannot read the progress of recording rules; retrying")
                 }
@@ -163,7 +190,7 @@ impl GroupCatchUp {
         };
         // The former ruler may not have seen what producers filled after its last look.
         let followed_ms = progress.complete_ms - self.sync_interval_ms();
-        let filler = SlotFiller::new(&self);
+        let filler = SlotFiller::new(&self, delete_mark);
         let producers =
             GroupProducers::new(Arc::clone(&self.recorder.group), self.ports.configured.clone(), followed_ms);
         let shown = [(progress.filled_at_ms, progress.filled)]
@@ -182,43 +209,51 @@ impl GroupCatchUp {
             filler,
             producers,
             late_input,
+            evidence: None,
             failures: 0,
         };
         held.run().await
     }
 
-    /// Adds the slots that the former ruler left to the backlog, and returns the progress to continue with.
+    /// Adds the slots that the former ruler left to the backlog, and returns the progress to continue with, and its delete mark.
     async fn take_over(
         &self,
         right: &GroupRight,
         backlog: &SharedBacklog,
-    ) -> Result<RecordingProgress, SessionError> {
+    ) -> Result<(RecordingProgress, Option<u32>), SessionError> {
         // The worker has not taken the group in the alert state if the level has only just risen.
         self.session()
             .change_alerts(&AlertCommand::Take { right: right.clone(), at_ms: TimestampMs::now() })
             .await?;
         let former = self.session().read_alerts(&right.group).await?.progress();
         let first_ms = backlog.borrow().first_ms();
-        let begun = RecordingProgress::begun(self.group().recording_definition(), first_ms - 1);
-        let Some(former) = former else { return Ok(begun) };
-        let left = TimeRange::new(former.complete_ms.saturating_add(1), first_ms - 1);
-        let is_same = former.definition == begun.definition;
+        let definition = self.group().recording_definition();
+        let begun =
+            (RecordingProgress::begun(definition, first_ms - 1), read_delete_mark(&self.session().state()));
+        let Some(mut former) = former else { return Ok(begun) };
+        // The former ruler's clock may have been ahead.
+        former.since_ms = former.since_ms.min(first_ms - 1);
+        let left = TimeRange::new(self.schedule.next_after(former.complete_ms), first_ms - 1);
+        // A commit mixes the delete mark into the lower half of the hash, so the upper half differs only after an edit.
+        let delete_mark = u32::try_from(former.definition ^ definition).ok();
+        let is_same = delete_mark.is_some();
         let oldest_ms = if is_same { self.oldest_slot_ms(first_ms) } else { first_ms };
-        backlog
-            .send_modify(|backlog| backlog.add_unsure(TimeRange::new(left.start.max(oldest_ms), left.end)));
+        if is_same {
+            backlog.send_modify(|backlog| {
+                backlog.add_unsure(left);
+                backlog.abandon_before(oldest_ms);
+            });
+        }
         // The former ruler has probably stored the slots that followed its last commit.
-        let lost = TimeRange::new(
-            left.start.saturating_add(self.sync_interval_ms() + self.schedule.interval_ms()),
-            oldest_ms - 1,
-        );
+        let lost = TimeRange::new(left.start.saturating_add(self.sync_interval_ms() + 1), oldest_ms - 1);
         let abandoned = self.schedule.count(lost);
         if abandoned > 0 {
             self.metrics.missed.inc_by(abandoned);
             self.metrics.abandoned.inc_by(abandoned);
-            let reason = if is_same { "they are too old" } else { "the rules have changed" };
-            warn!(lease = right.group, abandoned, reason, "missed evaluations are not made up for");
+            let reason = if is_same { TOO_OLD_REASON } else { "the rules have changed" };
+            self.show_missing(TimeRange::new(left.start, lost.end), reason);
         }
-        Ok(if is_same { former } else { begun })
+        Ok(if is_same { (former, delete_mark) } else { begun })
     }
 
     /// Returns the time from which slots may be evaluated while `slot_ms` is the current one.
@@ -248,17 +283,17 @@ impl GroupCatchUp {
 impl HeldCatchUp {
     async fn run(mut self) -> Infallible {
         loop {
+            self.follow_deletes();
             self.follow_inputs().await;
             self.commit().await;
             let sync_at = Instant::now() + Duration::from_millis(self.owner.sync_interval_ms() as u64);
-            while Instant::now() < sync_at {
+            // A delete is committed at once, or a successor could not tell that it came before the slots that it has to fill.
+            while Instant::now() < sync_at && !self.follow_deletes() {
                 let Some(slot_ms) = self.wait_for_slot().await else { continue };
-                if !self.producers.have_reached(slot_ms) || !self.late_input.has_reached(slot_ms) {
-                    sleep(self.owner.retry_pause()).await;
-                    self.follow_inputs().await;
-                    continue;
+                match self.evidence.take().filter(|evidence| evidence.slots.contains(slot_ms)) {
+                    Some(evidence) => self.attempt(slot_ms, evidence).await,
+                    None => self.evidence = self.gather_evidence().await,
                 }
-                self.attempt(slot_ms).await;
                 // Groups that read the results wait for the commit.
                 if self.backlog.borrow().is_empty() {
                     break;
@@ -285,20 +320,22 @@ impl HeldCatchUp {
     }
 
     async fn follow_inputs(&mut self) {
-        self.follow_late_input().await;
+        if let Some(from_ms) = self.late_input.find_oldest_slot(self.owner.session()).await {
+            self.show_late_input(from_ms);
+        }
         self.follow_producers().await;
     }
 
-    /// Adds the slots whose input has arrived late, and shows that their stored values may be incomplete.
-    async fn follow_late_input(&mut self) {
-        let LateSlots { changed_from_ms, complete } = self.late_input.read(self.owner.session()).await;
-        if let Some(from_ms) = changed_from_ms {
-            self.show_late_input(from_ms);
+    /// Rules out all slots so far if there was a delete, which may have taken their input or their results. Returns whether there was one.
+    fn follow_deletes(&mut self) -> bool {
+        let mark = read_delete_mark(&self.owner.session().state());
+        if mark == self.filler.delete_mark {
+            return false;
         }
-        if let Some(slots) = complete {
-            let slots = TimeRange::new(slots.start.max(self.first_allowed_ms()), slots.end);
-            self.backlog.send_modify(|backlog| backlog.add_unsure(slots));
-        }
+        self.filler.delete_mark = mark;
+        self.progress.since_ms = TimestampMs::now();
+        self.evidence = None;
+        true
     }
 
     /// Shows that the values which were stored from a slot on may have been computed from incomplete input.
@@ -311,16 +348,12 @@ impl HeldCatchUp {
         }
     }
 
-    /// Returns the first slot that is not too old, nor from before the last edit of the rules.
-    fn first_allowed_ms(&self) -> TimestampMs {
-        self.progress.since_ms.max(self.owner.oldest_slot_ms(TimestampMs::now()))
-    }
-
     /// Reads how far the producers are, and adds the slots that read what they have filled.
     async fn follow_producers(&mut self) {
         for slots in self.producers.read(self.owner.session()).await {
             let slots = TimeRange::new(slots.start.max(self.progress.since_ms), slots.end);
             self.show_late_input(slots.start);
+            self.evidence = None;
             self.backlog.send_modify(|backlog| backlog.add_unsure(slots));
         }
         if self.backlog.borrow().is_empty() {
@@ -328,13 +361,61 @@ impl HeldCatchUp {
         }
     }
 
+    /// Returns the evidence for the oldest outage, or `None` if that has to be tried again.
+    async fn gather_evidence(&mut self) -> Option<OutageEvidence> {
+        let (start_ms, slots) = self.backlog.borrow().oldest_outage()?;
+        if !self.producers.is_wait_over(slots.end) {
+            sleep(self.owner.retry_pause()).await;
+            self.follow_inputs().await;
+            return None;
+        }
+        let began = Instant::now();
+        let mut evidence = loop {
+            let pace = self.backlog.borrow().pace();
+            match OutageEvidence::gather(&self.owner, start_ms, slots).await {
+                // Each look reads all input again, so the pauses grow.
+                Ok(evidence) if evidence.is_overdue && began.elapsed() < SENDER_WAIT_MAX => {
+                    sleep((began.elapsed() / 4).max(self.owner.retry_pause())).await;
+                }
+                Ok(evidence) => break evidence,
+                Err(error) if self.pause_to_retry(&error, pace) => return None,
+                Err(error) => {
+                    let mut evidence = OutageEvidence::new(self.owner.group(), slots);
+                    evidence.object(slots, &format!("its input cannot be checked: {}", chain(&error)));
+                    break evidence;
+                }
+            }
+        };
+        self.failures = 0;
+        evidence.object(
+            TimeRange::new(self.producers.reached_ms, slots.end),
+            "a group that it reads has not caught up",
+        );
+        evidence.object(TimeRange::new(slots.start, self.progress.since_ms), DELETED_REASON);
+        Some(evidence)
+    }
+
+    /// Pauses the catch-up if an attempt that began at `pace` should be repeated, and returns whether it should.
+    fn pause_to_retry(&mut self, error: &RulerError, pace: CatchUpPace) -> bool {
+        let is_probe = pace != CatchUpPace::Running;
+        self.failures += usize::from(!is_probe);
+        if !error.is_temporary() || self.failures >= ATTEMPTS_MAX {
+            return false;
+        }
+        // Probes that run into timeouts would keep the permits from other groups.
+        let pace = if error.is_unavailable() { CatchUpPace::Paused } else { CatchUpPace::Stopped };
+        self.backlog.send_modify(|backlog| backlog.set_pace(pace));
+        true
+    }
+
     /// Evaluates the oldest missed slot once.
-    async fn attempt(&mut self, slot_ms: TimestampMs) {
+    async fn attempt(&mut self, slot_ms: TimestampMs, evidence: OutageEvidence) {
         let permit = self.owner.ports.slot_permits.acquire().await.expect("nothing closes the semaphore");
         let next = self.backlog.borrow().successor(slot_ms);
-        let is_probe = self.backlog.borrow().pace() != CatchUpPace::Running;
-        let result = self.filler.fill(slot_ms, next).await;
+        let pace = self.backlog.borrow().pace();
+        let result = self.filler.fill(slot_ms, next, &evidence).await;
         drop(permit);
+        self.evidence = Some(evidence);
         let has_added = self.filler.take_has_added();
         if has_added {
             self.filled = Some(hull(self.filled.into_iter().chain([TimeRange::new(slot_ms, slot_ms)])));
@@ -345,20 +426,14 @@ impl HeldCatchUp {
         let outcome = match result {
             Ok(()) if has_added => SlotOutcome::Filled,
             Ok(()) => SlotOutcome::Unchanged,
-            Err(error) if error.is_temporary() && (is_probe || self.failures + 1 < ATTEMPTS_MAX) => {
-                // Probes that run into timeouts would keep the permits from other groups.
-                let pace = if error.is_unavailable() { CatchUpPace::Paused } else { CatchUpPace::Stopped };
-                self.backlog.send_modify(|backlog| backlog.set_pace(pace));
-                self.failures += usize::from(!is_probe);
-                return;
-            }
+            Err(error) if self.pause_to_retry(&error, pace) => return,
             Err(error) => {
-                let lease = &self.right.group;
-                warn!(lease, slot_ms = slot_ms.0, error = chain(&error), "giving up a missed evaluation");
+                self.owner.show_missing(TimeRange::new(slot_ms, slot_ms), &chain(&error));
                 SlotOutcome::Abandoned
             }
         };
         self.failures = 0;
+        self.evidence.take_if(|evidence| evidence.slots.end == slot_ms);
         self.backlog.send_modify(|backlog| backlog.finish(slot_ms, outcome, next));
     }
 
@@ -376,10 +451,9 @@ impl HeldCatchUp {
             self.progress.filled = hull(self.shown.iter().map(|(_, slots)| *slots));
             self.progress.filled_at_ms = now_ms;
         }
-        // A successor must check the slots that wait for late input too.
-        let waiting_ms = self.late_input.waiting_from_ms().unwrap_or(TimestampMs::MAX);
-        let complete_ms = self.backlog.borrow().complete_ms();
-        self.progress.complete_ms = complete_ms.min(waiting_ms.max(self.first_allowed_ms()) - 1);
+        self.progress.complete_ms = self.backlog.borrow().complete_ms();
+        let delete_mark = self.filler.delete_mark.unwrap_or(u32::MAX);
+        self.progress.definition = self.owner.group().recording_definition() ^ u64::from(delete_mark);
         let command = AlertCommand::Progress { right: self.right.clone(), progress: self.progress };
         // The next commit replaces this one; until then a successor checks more slots than it needs to.
         if let Err(error) = self.owner.session().change_alerts(&command).await {

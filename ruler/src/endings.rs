@@ -30,7 +30,7 @@ use crate::worker::TAKE_LATER_GRACE;
 /// How far back the samples of another ruler are looked for: the default lookback, and two intervals of that length.
 const LOOKUP_RANGE_MS: i64 = 900_000;
 /// The names of the series that alerting rules write, and the label that names the rule.
-const ALERT_METRICS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
+pub(crate) const ALERT_METRICS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
 const ALERT_NAME: &str = "alertname";
 
 /// Ends series of one group.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use model::ErrorKind;
 use service::files::GlobError;
-use session::{SampleTimesError, SessionError};
+use session::SessionError;
 use storage::StorageError;
 
 /// An error of reading or evaluating rules.
@@ -54,9 +54,9 @@ pub enum RulerError {
     /// The results could not be stored.
     #[error("the result could not be stored")]
     Append(#[source] StorageError),
-    /// The shards did not say which results of an earlier slot they have.
-    #[error("the stored results could not be listed")]
-    StoredSeries(#[source] SampleTimesError),
+    /// A missed evaluation has no result, because that might differ from the one that it would have had in time.
+    #[error("{0}")]
+    Uncertain(String),
     /// A limit on series refused new series of the result; the others are stored.
     #[error("{refused} of {series} series were not stored: {reason}")]
     SeriesRefused {
@@ -107,7 +107,7 @@ impl RulerError {
 
     /// Returns whether the same evaluation may succeed later.
     pub(crate) fn is_temporary(&self) -> bool {
-        self.is_unanswered() || matches!(self, Self::Append(_) | Self::StoredSeries(_))
+        self.is_unanswered() || matches!(self, Self::Append(_))
     }
 
     /// Returns whether the query got no response, which says nothing about its result.

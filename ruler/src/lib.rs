@@ -8,7 +8,7 @@
 //! 1. wait until the group is assigned to this ruler, and take its lease;
 //! 2. at each slot of the group's schedule (`schedule`) evaluate its rules, each only after the results that it may read are
 //!    stored (`group`, `inputs`); alerts are committed to the cluster's alert state before they are sent (`alerting`, `expand`,
-//!    `notices`, `senders`); meanwhile evaluate the recording rules at slots that were missed (`catch_up`);
+//!    `notices`, `senders`); meanwhile evaluate the recording rules at slots that were missed (`catch_up`), and show `late_input`;
 //! 3. when the lease or the membership is lost, or another ruler should have it, stop, forget the last results, and start over.
 //!
 //! Beside the groups, `checks` notices rules that stall or fail and gaps in the data (`gaps`), and `outage` sends Norn's alarms.
@@ -33,6 +33,7 @@ mod groups;
 mod inputs;
 mod joins;
 mod lapses;
+mod late_input;
 mod lints;
 mod load;
 mod metrics;
@@ -61,5 +62,6 @@ pub use lints::lints;
 pub use load::{RuleSyntax, parse_rules};
 pub use role::{RuleFiles, RulerAppenders, RulerRole};
 pub use rule_test::{RuleFailure, RuleTestOptions, RuleTester};
+pub use schedule::evaluation_span;
 pub use senders::KnownAlertmanagers;
-pub use status::{GroupStatus, RuleHealth, RuleStatus};
+pub use status::{GroupStatus, MissingResults, RuleHealth, RuleStatus};

@@ -1,5 +1,6 @@
-//! Sends instant queries to the cluster's queriers.
+//! Sends instant queries, and the questions of a catch-up, to the cluster's queriers.
 
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,16 +8,22 @@ use access::NamespaceOwner;
 use cluster::{ClusterLevel, MemberRole, rendezvous};
 use config::rules::{PartialResponse, RuleReads, RuleScope};
 use model::varint::ByteCursor;
-use model::{ErrorKind, FloatHistogram, LabelSet, SampleValue, TimestampMs};
-use proto::connect::MESSAGE_BYTES_MAX;
+use model::{ErrorKind, FloatHistogram, LabelSet, SampleValue, TimeRange, TimestampMs};
+use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::error::{is_unreachable, kind_of_status, row_of};
+use proto::query::catch_up_client::CatchUpClient;
 use proto::query::query_client::QueryClient;
-use proto::query::{InstantRequest, InstantResponse, RuleScope as WireScope, RuleTenant};
+use proto::query::{
+    InputRequest, InputResponse, InstantRequest, InstantResponse, RuleScope as WireScope, RuleTenant,
+    StoredRequest,
+};
 use session::{ClusterSession, PeerPath};
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 use tracing::warn;
 
 use crate::RulerError;
+use crate::load::LoadedGroup;
+use crate::schedule::evaluation_span;
 
 /// One sample of a result; all have the time that was asked for. In a backfill, the value is all samples of a series.
 #[derive(Clone, Debug, PartialEq)]
@@ -65,24 +72,84 @@ impl LiveQueriers {
         query: &str,
         time_ms: TimestampMs,
     ) -> Result<Vec<QuerySample>, RulerError> {
-        let mut last =
-            RulerError::Query { kind: ErrorKind::Unavailable, message: "no querier is live".to_owned() };
-        let scope = match self.reads.scope {
-            None => WireScope::Unset,
-            Some(RuleScope::Own) => WireScope::Own,
-            Some(RuleScope::All) => WireScope::All,
-        };
-        let partial_response = self.reads.partial_response == Some(PartialResponse::Warn);
-        let request = InstantRequest {
+        let request = &InstantRequest {
             query: query.to_owned(),
             time_ms: time_ms.0,
-            scope: scope.into(),
-            partial_response,
+            scope: self.scope().into(),
+            partial_response: self.reads.partial_response == Some(PartialResponse::Warn),
             tenant: self.tenant()?,
         };
+        let answer = self.ask_in_turn(query, |channel| async move {
+            QueryClient::new(channel)
+                .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                .instant(request.clone())
+                .await
+        });
+        let (address, response) = answer.await?;
+        decode(&address, response)
+    }
+
+    /// Asks at which of a group's slots the input of a query is incomplete. The times of the response have the group's offset.
+    pub(crate) async fn check_input(
+        &self,
+        query: &str,
+        group: &LoadedGroup,
+        outage_start_ms: TimestampMs,
+        slots: TimeRange,
+    ) -> Result<InputResponse, RulerError> {
+        let request = &InputRequest {
+            query: query.to_owned(),
+            scope: self.scope().into(),
+            tenant: self.tenant()?,
+            start_ms: slots.start.0 - group.query_offset_ms,
+            end_ms: slots.end.0 - group.query_offset_ms,
+            step_ms: group.interval_ms,
+            outage_start_ms: outage_start_ms.0 - group.query_offset_ms,
+            own_metrics: list_recorded_metrics(group),
+        };
+        let answer = self.ask_in_turn(query, |channel| async move {
+            catch_up_client(channel).input(request.clone()).await
+        });
+        Ok(answer.await?.1)
+    }
+
+    /// Returns the series with the names of a group's recording rules that have a value for the evaluation at one time.
+    pub(crate) async fn list_stored(
+        &self,
+        group: &LoadedGroup,
+        time_ms: TimestampMs,
+    ) -> Result<HashSet<LabelSet>, RulerError> {
+        let TimeRange { start, end } = evaluation_span(time_ms, group.interval_ms);
+        let metrics = list_recorded_metrics(group);
+        let request = &StoredRequest { metrics, tenant: self.tenant()?, start_ms: start.0, end_ms: end.0 };
+        let answer = self
+            .ask_in_turn("", |channel| async move { catch_up_client(channel).stored(request.clone()).await });
+        let (address, response) = answer.await?;
+        let external = session::external_labels(&self.session.state());
+        let mut stored = HashSet::new();
+        for bytes in &response.series {
+            let labels =
+                LabelSet::from_bytes(bytes).map_err(|error| malformed(&address, "label set", &error))?;
+            stored.insert(external.canonical(&labels));
+        }
+        Ok(stored)
+    }
+
+    /// Returns the first response of a querier, with its address.
+    async fn ask_in_turn<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        query: &str,
+        call: impl Fn(Channel) -> F,
+    ) -> Result<(String, T), RulerError> {
+        let mut last =
+            RulerError::Query { kind: ErrorKind::Unavailable, message: "no querier is live".to_owned() };
         for address in self.addresses() {
-            let status = match self.ask_one(&address, request.clone()).await {
-                Ok(response) => return decode(&address, response),
+            let status = match self.ask_one(&address, &call).await {
+                Ok(response) => return Ok((address, response.into_inner())),
+                // During an upgrade, another querier may know the method, or this one will soon.
+                Err(status) if status.code() == Code::Unimplemented => {
+                    Status::unavailable("this querier runs an earlier release")
+                }
                 Err(status) => status,
             };
             let kind = kind_of_status(&status);
@@ -94,6 +161,14 @@ impl LiveQueriers {
             last = RulerError::Query { kind, message };
         }
         Err(last)
+    }
+
+    fn scope(&self) -> WireScope {
+        match self.reads.scope {
+            None => WireScope::Unset,
+            Some(RuleScope::Own) => WireScope::Own,
+            Some(RuleScope::All) => WireScope::All,
+        }
     }
 
     fn tenant(&self) -> Result<Option<RuleTenant>, RulerError> {
@@ -118,14 +193,19 @@ impl LiveQueriers {
         preferred.into_iter().filter_map(|node| state.grpc_address(node).map(str::to_owned)).collect()
     }
 
-    async fn ask_one(&self, address: &str, request: InstantRequest) -> Result<InstantResponse, Status> {
+    async fn ask_one<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        address: &str,
+        call: &impl Fn(Channel) -> F,
+    ) -> Result<T, Status> {
         let paths = self.session.paths();
         let path = paths.to(address);
         let call = async {
+            let first = call(self.open(&path)?);
             tokio::select! {
                 biased;
-                response = self.ask_by(&path, request.clone()) => response,
-                () = paths.replaced(&path) => self.ask_by(&paths.to(address), request).await,
+                response = first => response,
+                () = paths.replaced(&path) => call(self.open(&paths.to(address))?).await,
             }
         };
         let late = |_| Status::new(Code::DeadlineExceeded, "no answer in time");
@@ -136,14 +216,24 @@ impl LiveQueriers {
         response
     }
 
-    async fn ask_by(&self, path: &PeerPath, request: InstantRequest) -> Result<InstantResponse, Status> {
-        let channel = self
-            .session
-            .paths()
-            .channel(path)
-            .map_err(|error| Status::unavailable(service::chain(&error)))?;
-        let mut client = QueryClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        Ok(client.instant(request).await?.into_inner())
+    fn open(&self, path: &PeerPath) -> Result<Channel, Status> {
+        self.session.paths().channel(path).map_err(|error| Status::unavailable(service::chain(&error)))
+    }
+}
+
+fn catch_up_client(channel: Channel) -> CatchUpClient<Channel> {
+    CatchUpClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+fn list_recorded_metrics(group: &LoadedGroup) -> Vec<String> {
+    let names: BTreeSet<&String> = group.recording_rules().map(|rule| &rule.record).collect();
+    names.into_iter().cloned().collect()
+}
+
+fn malformed(address: &str, what: &str, error: &dyn std::fmt::Display) -> RulerError {
+    RulerError::Query {
+        kind: ErrorKind::Internal,
+        message: format!("{address} sent a malformed {what}: {error}"),
     }
 }
 
@@ -151,17 +241,14 @@ fn decode(address: &str, response: InstantResponse) -> Result<Vec<QuerySample>, 
     for warning in &response.warnings {
         warn!(address, warning, "rule query returned a warning");
     }
-    let malformed = |what: &str, error: &dyn std::fmt::Display| RulerError::Query {
-        kind: ErrorKind::Internal,
-        message: format!("{address} sent a malformed {what}: {error}"),
-    };
     let sample = |sample: proto::query::Sample| {
-        let labels = LabelSet::from_bytes(&sample.labels).map_err(|error| malformed("label set", &error))?;
+        let labels =
+            LabelSet::from_bytes(&sample.labels).map_err(|error| malformed(address, "label set", &error))?;
         if sample.histogram.is_empty() {
             return Ok(QuerySample { labels, value: SampleValue::Float(sample.value) });
         }
         let histogram = FloatHistogram::read_from(&mut ByteCursor::new(&sample.histogram));
-        let histogram = histogram.map_err(|error| malformed("histogram", &error))?;
+        let histogram = histogram.map_err(|error| malformed(address, "histogram", &error))?;
         Ok(QuerySample { labels, value: SampleValue::Histogram(Arc::new(histogram)) })
     };
     response.samples.into_iter().map(sample).collect()

@@ -54,6 +54,15 @@ fn group_to_wire(group: GroupStatus, external_url: &str, request: &GroupsRequest
         external_url: external_url.to_owned(),
         cluster: String::new(),
         held: group.held,
+        missing_results: group
+            .missing_results
+            .into_iter()
+            .map(|missing| proto::rules::MissingResults {
+                start_ms: missing.time.start.0,
+                end_ms: missing.time.end.0,
+                reason: missing.reason,
+            })
+            .collect(),
         late_input: group.late_input.map(|time| DataGap { start_ms: time.start.0, end_ms: time.end.0 }),
         last_evaluation_ms: group.last_evaluation_ms.unwrap_or_default().0,
         evaluation_seconds: group.evaluation_time.as_secs_f64(),

@@ -14,6 +14,15 @@ const TICK_COMMIT_MS: i64 = 80;
 /// An evaluation waits for scrapes for at most one part in this many of its interval.
 const SCRAPE_WAIT_SHARE: i64 = 3;
 
+/// Returns the moments that are nearer to one evaluation of a rule than to its others.
+///
+/// For catch-ups and backfills alike, a result is stored already if its series has a value within them. That value need not lie at the
+/// rule's own time: it may come from Prometheus, or from a group of another name.
+pub fn evaluation_span(time_ms: TimestampMs, interval_ms: i64) -> TimeRange {
+    let start_ms = time_ms - interval_ms / 2;
+    TimeRange::new(start_ms, start_ms + interval_ms - 1)
+}
+
 /// A group's slots, ms since the epoch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupSchedule {

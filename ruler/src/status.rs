@@ -73,8 +73,19 @@ pub struct GroupStatus {
     pub evaluation_time: Duration,
     /// The latest time for which input of its recording rules arrived after they were evaluated.
     pub late_input: Option<TimeRange>,
+    /// The latest evaluations that this ruler has given up, in that order.
+    pub missing_results: Vec<MissingResults>,
     /// In the order of evaluation.
     pub rules: Vec<RuleStatus>,
+}
+
+/// Consecutive evaluations that a group's recording rules missed and did not make up for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MissingResults {
+    /// From the timestamp of the first result to that of the last.
+    pub time: TimeRange,
+    /// Why the first one was given up.
+    pub reason: String,
 }
 
 impl RuleStatus {
@@ -101,6 +112,7 @@ impl GroupStatus {
             last_evaluation_ms: None,
             evaluation_time: Duration::ZERO,
             late_input: None,
+            missing_results: Vec::new(),
             rules: group.rules.iter().map(rule_status).collect(),
         }
     }
@@ -119,6 +131,8 @@ fn rule_status(rule: &RuleConfig) -> RuleStatus {
     }
 }
 
+/// How many spans of missing results a group's status has. The log has all.
+const MISSING_SPANS_MAX: usize = 5;
 /// How long after its slot a group may be without any result before it counts as not evaluated.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
@@ -209,6 +223,24 @@ impl SharedStatus {
             .filter(|known| known.end >= time.start)
             .map_or(time.start, |known| known.start.min(time.start));
         *known = Some(TimeRange::new(start_ms, time.end));
+    }
+
+    /// Notes evaluations that were given up. Returns whether they begin a new span.
+    pub(crate) fn note_missing(&self, time: TimeRange, reason: &str) -> bool {
+        let status = &mut self.0.lock().status;
+        let interval_ms = status.interval.as_millis() as i64;
+        let spans = &mut status.missing_results;
+        for known in spans.iter_mut().map(|span| &mut span.time) {
+            if time.start <= known.end + interval_ms && known.start <= time.end + interval_ms {
+                *known = TimeRange::new(known.start.min(time.start), known.end.max(time.end));
+                return false;
+            }
+        }
+        if spans.len() == MISSING_SPANS_MAX {
+            spans.remove(0);
+        }
+        spans.push(MissingResults { time, reason: reason.to_owned() });
+        true
     }
 
     /// Notes that this process need not evaluate the group now.

@@ -217,6 +217,7 @@ impl GroupWorker {
                 }
             };
             let (due_ms, missed) = due;
+            let began = tokio::time::Instant::now();
             // The group is not given back meanwhile, since its next holder would begin after this slot.
             tokio::time::sleep(self.schedule.time_to_scrapes(due_ms, TimestampMs::now())).await;
             self.evaluator.metrics.iterations.inc_by(missed + 1);
@@ -225,7 +226,7 @@ impl GroupWorker {
             if end == EvaluationEnd::Stopped {
                 return;
             }
-            self.catch_up.note_slot(backlog, due_ms, end);
+            self.catch_up.note_slot(backlog, due_ms, began, end);
             slot_ms = due_ms + self.schedule.interval_ms();
         }
     }

@@ -76,17 +76,24 @@ async fn a_recording_rule_arrives() {
 }
 
 #[tokio::test]
-async fn recording_rules_fill_the_time_of_a_restart() {
+async fn recording_rules_fill_the_time_of_a_restart_only_where_their_input_is_complete() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = "global: {evaluation_interval: 500ms}\nrule_files: [rules.yml]\n";
     // The reader comes first, so it has to wait for the other group.
     let rules = "groups: [{name: reader, rules: [{record: copy, expr: clock}]}, \
-                 {name: writer, rules: [{record: clock, expr: vector(time())}]}]";
+                 {name: writer, rules: [{record: clock, expr: 'vector(time()) and on () steady'}]}, \
+                 {name: zero, rules: [{record: guess, expr: 'sum(interrupted) or vector(0)'}]}]";
     fs::write(dir.path().join("prometheus.yml"), config).expect("a file");
     fs::write(dir.path().join("rules.yml"), rules).expect("a file");
     let port = free_ports(1);
     let flags = ["--config.file=prometheus.yml"];
     let mut norn = NornProcess::standalone(dir.path(), port, &flags).await;
+    // Samples that are sent ahead stand for a sender that has delivered its whole backlog, and for one that has lost it.
+    let sent_ms = now_ms();
+    let steady: Vec<_> = (-60..500).map(|second| (sent_ms + second * 1000, 1.0)).collect();
+    let interrupted = [&steady[..60], &steady[550..]].concat();
+    let input = [series("steady", &[], steady), series("interrupted", &[], interrupted)];
+    RemoteWriter::new(&norn.address).write(&input).await.expect("it is accepted");
     until_recorded(&norn.api(), "count_over_time(copy[1h]) > 4").await;
     norn.kill();
     let killed_ms = now_ms();
@@ -109,10 +116,23 @@ async fn recording_rules_fill_the_time_of_a_restart() {
         })
         .await;
     }
+    until("the other hole to be shown", async || {
+        let groups = api.data("/api/v1/rules", &[]).await?["groups"].take();
+        let last = groups[2]["missingResults"].as_array().and_then(|spans| spans.last()).ok_or("none")?;
+        assert_eq!(last["reason"], "rule guess: the series interrupted has a gap");
+        if crate::harness::time_ms(&last["end"]) >= restarted_ms - 500 {
+            Ok(())
+        } else {
+            Err(last.to_string())
+        }
+    })
+    .await;
+    let guesses = api.raw(&format!("guess[{}ms]", restarted_ms - killed_ms), restarted_ms).await;
+    assert_eq!(guesses, Ok(Vec::new()));
 }
 
 #[tokio::test]
-async fn a_backlog_gets_its_missing_results_and_stored_ones_stay() {
+async fn a_backlog_is_shown_as_late_input_and_changes_no_result() {
     /// Longer than the age from which a sample counts as late, and the round in which that is noticed.
     const OUTAGE_MS: i64 = 75_000;
     let dir = tempfile::tempdir().expect("a directory");
@@ -133,13 +153,13 @@ async fn a_backlog_gets_its_missing_results_and_stored_ones_stay() {
             found.into_iter().flat_map(|(_, samples)| samples).map(|(_, value)| value).collect(),
         )
     };
-    until("the missing results", async || match values_of("each[1m]").await? {
-        values if values == (0..20).map(f64::from).collect::<Vec<_>>() => Ok(()),
-        values => Err(format!("{values:?}")),
+    let groups = until("the late input to be shown", async || {
+        let groups = api.data("/api/v1/rules", &[]).await?["groups"].take();
+        if groups[0]["lateInput"].is_null() { Err(groups.to_string()) } else { Ok(groups) }
     })
     .await;
+    assert_eq!(values_of("each[1m]").await, Ok(Vec::new()));
     assert_eq!(values_of("total[30s]").await, Ok(vec![0.0; 30]));
-    let groups = api.data("/api/v1/rules", &[]).await.expect("it answers")["groups"].take();
     assert_eq!(crate::harness::time_ms(&groups[0]["lateInput"]["start"]), start_ms);
     assert!(groups[1]["lateInput"].is_null(), "{groups}");
 }

@@ -374,6 +374,8 @@ export interface GroupCluster {
 export interface RuleGroup {
   /** The latest time for which input of its recording rules arrived after they were evaluated. */
   lateInput?: { start: string; end: string };
+  /** Evaluations that the recording rules missed and did not make up for. */
+  missingResults?: { start: string; end: string; reason: string }[];
   name: string;
   file: string;
   /** Absent behind a querier of a release before 0.5.0 that reads several clusters. */

@@ -30,8 +30,7 @@ pub(crate) struct InstantService {
 impl Query for InstantService {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let mut request = request.into_inner();
-        let caller = &caller(request.tenant.take(), &self.tenants)
-            .ok_or_else(|| status(ErrorKind::Invalid, "the rule's tenant has no values"))?;
+        let caller = &caller(request.tenant.take(), &self.tenants)?;
         let views = RuleViews {
             clusters: &self.clusters,
             scope: request.scope(),
@@ -63,14 +62,12 @@ pub(super) async fn reach_version(session: &ClusterSession, version: u64) -> Res
     reached.map(drop).map_err(|_| status(ErrorKind::Unavailable, "this querier is stopping"))
 }
 
-fn caller(tenant: Option<RuleTenant>, tenants: &FollowedTenants) -> Option<Caller> {
-    let Some(RuleTenant { name, label, values }) = tenant else { return Some(Caller::UNRESTRICTED) };
+pub(super) fn caller(tenant: Option<RuleTenant>, tenants: &FollowedTenants) -> Result<Caller, Status> {
+    let Some(RuleTenant { name, label, values }) = tenant else { return Ok(Caller::UNRESTRICTED) };
     let tenants = tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
-    Some(Caller::for_rule(
-        &name,
-        TenantScope::from_values(&label, values.into_iter().collect())?,
-        tenants.as_deref(),
-    ))
+    let scope = TenantScope::from_values(&label, values.into_iter().collect())
+        .ok_or_else(|| status(ErrorKind::Invalid, "the rule's tenant has no values"))?;
+    Ok(Caller::for_rule(&name, scope, tenants.as_deref()))
 }
 
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]

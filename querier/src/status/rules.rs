@@ -1,11 +1,12 @@
 //! The rules of the whole cluster: every ruler knows all groups, and the one that evaluates a group knows its state.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::{
-    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, Rule, RuleGroup, RuleGroups, RuleKind,
-    RulesSource,
+    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, Rule, RuleGroup,
+    RuleGroups, RuleKind, RulesSource,
 };
 use async_trait::async_trait;
 use cluster::{ClusterMember, MemberRole};
@@ -61,11 +62,18 @@ impl RulersPort {
         // The ruler that evaluates a group knows its state. The order is Prometheus's.
         let mut indexes: HashMap<(String, String), usize> = HashMap::new();
         let mut found: Vec<wire::Group> = Vec::new();
-        for group in groups {
+        for mut group in groups {
             let index = *indexes.entry((group.file.clone(), group.name.clone())).or_insert(found.len());
             match found.get_mut(index) {
-                Some(known) if group.held => *known = group,
-                Some(_) => {}
+                Some(known) => {
+                    if group.held {
+                        std::mem::swap(known, &mut group);
+                    }
+                    // An earlier holder still knows which evaluations it gave up.
+                    known.missing_results.extend(group.missing_results);
+                    known.missing_results.sort_by_key(|missing| (missing.start_ms, Reverse(missing.end_ms)));
+                    known.missing_results.dedup_by(|later, earlier| later.end_ms <= earlier.end_ms);
+                }
                 None => found.push(group),
             }
         }
@@ -126,9 +134,18 @@ pub(crate) fn group_from_wire(
         interval_seconds: group.interval_seconds,
         limit: group.limit,
         late_input: group.late_input.map(|time| model::TimeRange::from_ms(time.start_ms, time.end_ms)),
+        missing_results: group.missing_results.into_iter().map(missing_from_wire).collect(),
         rules: group.rules.into_iter().map(|rule| rule_from_wire(rule, alerts)).collect(),
         last_evaluation_ms: TimestampMs(group.last_evaluation_ms),
         evaluation_seconds: group.evaluation_seconds,
+    }
+}
+
+fn missing_from_wire(missing: wire::MissingResults) -> MissingResults {
+    MissingResults {
+        start: TimestampMs(missing.start_ms),
+        end: TimestampMs(missing.end_ms),
+        reason: missing.reason,
     }
 }
 

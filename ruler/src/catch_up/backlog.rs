@@ -1,8 +1,9 @@
-//! The slots of one group that are left to evaluate, and their counters. Pure.
+//! The slots of one group that are left to evaluate, and their counters.
 //!
 //! A slot is stored as the time until the next one, so that consecutive slots make one range. The age of slots bounds their number.
 
 use model::{TimeRange, TimeRanges, TimestampMs};
+use tokio::time::Instant;
 
 use crate::group::EvaluationEnd;
 use crate::metrics::CatchUpMetrics;
@@ -19,8 +20,12 @@ pub(crate) struct SlotBacklog {
     first_ms: TimestampMs,
     /// The latest current slot, or the one before the first.
     latest_ms: TimestampMs,
+    /// When the evaluation of that one began, or this backlog.
+    latest_began: Instant,
     /// Whether that one was filled. It stays in `slots`, since only the next current one says where its series end.
     is_latest_filled: bool,
+    /// The slots of the oldest outage that are finished, while others of it are left.
+    finished: Option<TimeRange>,
     pace: CatchUpPace,
 }
 
@@ -65,23 +70,41 @@ impl SlotBacklog {
             counted: TimeRanges::default(),
             first_ms,
             latest_ms: first_ms - schedule.interval_ms(),
+            latest_began: Instant::now(),
             is_latest_filled: false,
+            finished: None,
             pace: CatchUpPace::Paused,
         }
     }
 
-    /// Notes a current slot. Those since the one before are missed, and so is this one if it has a hole.
-    pub(super) fn note_current(&mut self, slot_ms: TimestampMs, end: EvaluationEnd) {
-        let start_ms = (self.latest_ms + 1).min(slot_ms);
-        let end_ms = if end == EvaluationEnd::WithHole { slot_ms } else { slot_ms - 1 };
-        let missed = TimeRange::new(start_ms, end_ms);
-        let count = self.schedule.count(missed);
-        self.metrics.missed.inc_by(count);
-        self.slots.insert(self.stored_form(missed));
-        self.counted.insert(self.stored_form(missed));
+    /// Notes a current slot whose evaluation `began`. Those since the one before are missed, and so is this one if it has a hole.
+    pub(super) fn note_current(&mut self, slot_ms: TimestampMs, began: Instant, end: EvaluationEnd) {
+        if slot_ms <= self.latest_ms {
+            // The wall clock has gone back, so later slots are still to come.
+            let past = TimeRange::new(TimestampMs::MIN, slot_ms - 1);
+            for set in [&mut self.slots, &mut self.counted] {
+                *set = set.as_slice().iter().map(|range| range.intersect(&past)).collect();
+            }
+        }
+        // If it has jumped ahead, no more was missed than the monotonic clock has seen pass.
+        let passed_ms = began.duration_since(self.latest_began).as_millis() as i64;
+        let mut count = self
+            .add_missed(TimeRange::new(self.latest_ms + 1, (self.latest_ms + passed_ms).min(slot_ms - 1)));
+        if end == EvaluationEnd::WithHole {
+            count += self.add_missed(TimeRange::new(slot_ms, slot_ms));
+        }
+        self.latest_began = began;
         self.pace = if count == 0 { CatchUpPace::Running } else { CatchUpPace::Paused };
         self.latest_ms = slot_ms;
         self.is_latest_filled = false;
+    }
+
+    fn add_missed(&mut self, range: TimeRange) -> u64 {
+        let count = self.schedule.count(range);
+        self.metrics.missed.inc_by(count);
+        self.slots.insert(self.stored_form(range));
+        self.counted.insert(self.stored_form(range));
+        count
     }
 
     /// Adds the slots in a range, up to the latest current one, which may or may not lack results.
@@ -90,19 +113,33 @@ impl SlotBacklog {
         self.slots.insert(self.stored_form(TimeRange::new(range.start, range.end.min(self.latest_ms))));
     }
 
-    /// Gives up the slots before a time; returns how many of them were missed.
-    pub(super) fn abandon_before(&mut self, time_ms: TimestampMs) -> u64 {
+    /// Gives up the slots before a time; returns those of them that this ruler saw being missed.
+    pub(super) fn abandon_before(&mut self, time_ms: TimestampMs) -> TimeRanges {
         let kept_ms = self.schedule.next_after(time_ms - 1);
-        let old = self
-            .counted
-            .as_slice()
-            .iter()
-            .map(|range| TimeRange::new(range.start, range.end.min(kept_ms - 1)));
-        let abandoned = old.map(|range| self.schedule.count(range)).sum();
-        self.metrics.abandoned.inc_by(abandoned);
-        self.slots.forget_before(kept_ms);
+        let old = TimeRange::new(TimestampMs::MIN, kept_ms - 1);
+        let abandoned: TimeRanges =
+            self.counted.as_slice().iter().map(|range| range.intersect(&old)).collect();
+        self.metrics
+            .abandoned
+            .inc_by(abandoned.as_slice().iter().map(|range| self.schedule.count(*range)).sum());
+        self.remove_before(kept_ms);
         self.counted.forget_before(kept_ms);
         abandoned
+    }
+
+    fn remove_before(&mut self, slot_ms: TimestampMs) {
+        if let Some((start_ms, left)) = self.oldest_outage().filter(|(_, left)| left.start < slot_ms) {
+            self.finished = left.contains(slot_ms).then(|| TimeRange::new(start_ms, slot_ms - 1));
+        }
+        self.slots.forget_before(slot_ms);
+    }
+
+    /// Returns the slot at which the oldest run of slots began, and those that are left of it.
+    pub(super) fn oldest_outage(&self) -> Option<(TimestampMs, TimeRange)> {
+        let left =
+            TimeRange::new(self.oldest_ms()?, self.slots.as_slice()[0].end + 1 - self.schedule.interval_ms());
+        let finished = self.finished.filter(|finished| finished.end + 1 == left.start);
+        Some((finished.map_or(left.start, |finished| finished.start), left))
     }
 
     /// Returns the oldest slot, if it may be evaluated now.
@@ -160,7 +197,7 @@ impl SlotBacklog {
         if next == NextSlot::Future && outcome != SlotOutcome::Abandoned {
             self.is_latest_filled = slot_ms == self.latest_ms;
         } else {
-            self.slots.forget_before(next_ms);
+            self.remove_before(next_ms);
         }
     }
 
@@ -168,9 +205,9 @@ impl SlotBacklog {
         self.first_ms
     }
 
-    /// Returns the slot up to which none is left.
+    /// Returns the slot up to which none is left. An outage counts whole, since its evidence is read from its start.
     pub(super) fn complete_ms(&self) -> TimestampMs {
-        self.oldest_ms().map_or(self.latest_ms, |oldest_ms| oldest_ms - self.schedule.interval_ms())
+        self.oldest_outage().map_or(self.latest_ms, |(start_ms, _)| start_ms - self.schedule.interval_ms())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -191,18 +228,35 @@ impl SlotBacklog {
 mod tests {
     use super::*;
 
+    const INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
+
+    #[test]
+    fn a_jump_of_the_wall_clock_is_no_missed_time() {
+        let schedule = GroupSchedule::new("r.yml", "g", 100);
+        let first_ms = schedule.next_after(TimestampMs(1000));
+        let mut backlog = SlotBacklog::new(schedule, CatchUpMetrics::default(), first_ms);
+        let start = Instant::now();
+        backlog.note_current(first_ms, start, EvaluationEnd::Whole);
+        backlog.note_current(first_ms + 3_600_000, start + INTERVAL, EvaluationEnd::WithHole);
+        assert_eq!(backlog.metrics.missed.get(), 2);
+        backlog.note_current(first_ms + 200, start + 2 * INTERVAL, EvaluationEnd::Whole);
+        assert_eq!(backlog.slots.as_slice(), [TimeRange::new(first_ms + 100, first_ms + 199)]);
+    }
+
     #[test]
     fn missed_slots_wait_for_a_current_one_and_are_counted_once() {
         let schedule = GroupSchedule::new("r.yml", "g", 100);
         let slot = |number: i64| schedule.next_after(TimestampMs(1000)) + number * 100;
         let metrics = CatchUpMetrics::default();
         let mut backlog = SlotBacklog::new(schedule, metrics.clone(), slot(0));
-        backlog.note_current(slot(0), EvaluationEnd::Whole);
-        backlog.note_current(slot(1), EvaluationEnd::WithHole);
-        backlog.note_current(slot(4), EvaluationEnd::Whole);
+        let start = Instant::now();
+        backlog.note_current(slot(0), start, EvaluationEnd::Whole);
+        backlog.note_current(slot(1), start + INTERVAL, EvaluationEnd::WithHole);
+        backlog.note_current(slot(4), start + 4 * INTERVAL, EvaluationEnd::Whole);
         assert_eq!((backlog.next(), backlog.complete_ms()), (None, slot(0)), "the group is behind");
-        backlog.note_current(slot(5), EvaluationEnd::Whole);
-        assert_eq!(backlog.abandon_before(slot(1) + 1), 1);
+        backlog.note_current(slot(5), start + 5 * INTERVAL, EvaluationEnd::Whole);
+        assert_eq!(backlog.abandon_before(slot(1) + 1).as_slice(), [TimeRange::new(slot(1), slot(2) - 1)]);
+        assert_eq!(backlog.oldest_outage(), Some((slot(1), TimeRange::new(slot(2), slot(3)))));
         backlog.add_unsure(TimeRange::new(slot(3), slot(9)));
         for (number, outcome) in
             [(2, SlotOutcome::Filled), (3, SlotOutcome::Unchanged), (4, SlotOutcome::Unchanged)]
@@ -212,7 +266,7 @@ mod tests {
         }
         backlog.finish(slot(5), SlotOutcome::Filled, backlog.successor(slot(5)));
         assert_eq!((backlog.next(), backlog.complete_ms()), (None, slot(5)));
-        backlog.note_current(slot(6), EvaluationEnd::Whole);
+        backlog.note_current(slot(6), start + 6 * INTERVAL, EvaluationEnd::Whole);
         assert_eq!(backlog.next(), Some(slot(5)), "its series may end at the new slot");
         backlog.finish(slot(5), SlotOutcome::Unchanged, backlog.successor(slot(5)));
         assert_eq!(backlog.complete_ms(), slot(6));

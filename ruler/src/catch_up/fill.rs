@@ -1,7 +1,7 @@
 //! Stores the results that a group's recording rules lack at one earlier slot, and ends the series that vanished there.
 //!
-//! The shards are asked what they have first, so that a stored value is not sent again and refused. They know only their heads; for
-//! older slots all results are sent, and the first value of a timestamp stays.
+//! A rule is left out unless the evidence shows its input to be complete, and so are the rules that read it. A stored value is never
+//! added a second time, and a stored result of other series is not mixed with this one.
 //!
 //! A commit often takes longer than a query, so the results of rules that do not depend on each other are stored at the same time.
 
@@ -10,15 +10,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use config::rules::{RecordingRule, RuleConfig};
+use config::rules::{PartialResponse, RecordingRule, RuleConfig};
 use futures::future::join_all;
-use model::labels::METRIC_NAME;
-use model::{LabelSet, Matcher, SampleValue, TimeRange, TimestampMs, stale_nan};
-use storage::{AppendOutcome, Appender};
-use tokio::sync::Semaphore;
+use model::{LabelSet, SampleValue, TimestampMs, stale_nan};
+use service::chain;
+use storage::AppendOutcome;
 
-use super::GroupCatchUp;
 use super::backlog::NextSlot;
+use super::evidence::{OutageEvidence, read_delete_mark};
+use super::{CatchUpPorts, DELETED_REASON, GroupCatchUp};
 use crate::RulerError;
 use crate::query::LiveQueriers;
 use crate::recorder::{GroupRecorder, RuleSeries, WAITING_SERIES_MAX, append};
@@ -30,21 +30,34 @@ const AFTER_MARKER_MS: i64 = 1;
 pub(super) struct SlotFiller {
     recorder: GroupRecorder,
     queriers: LiveQueriers,
-    query_permits: Arc<Semaphore>,
-    appender: Arc<dyn Appender>,
-    /// The slot that was filled last, and the series that it has, if the next one is missing too.
-    previous: Option<(TimestampMs, HashSet<LabelSet>)>,
+    ports: CatchUpPorts,
+    /// Nothing is stored once the cluster has another one.
+    pub(super) delete_mark: Option<u32>,
+    /// The slot that was filled last, if the next one is missing too.
+    previous: Option<SlotResults>,
     has_added: AtomicBool,
 }
 
+/// What a group has at one slot.
+struct SlotResults {
+    slot_ms: TimestampMs,
+    series: HashSet<LabelSet>,
+    /// Whether it had any result before, which shows that it was evaluated.
+    was_evaluated: bool,
+    /// The names of the rules that lack their result. In a group that reads its own history, also those of the slots before.
+    lacking: BTreeSet<String>,
+}
+
 impl SlotFiller {
-    pub(super) fn new(owner: &GroupCatchUp) -> Self {
-        let appender = Arc::clone(&owner.ports.appender);
+    pub(super) fn new(owner: &GroupCatchUp, delete_mark: Option<u32>) -> Self {
+        let mut queriers = owner.queriers.clone();
+        // A cluster that is away now may have been there at the slot.
+        queriers.reads.partial_response = Some(PartialResponse::Abort);
         Self {
             recorder: owner.recorder.clone(),
-            queriers: owner.queriers.clone(),
-            query_permits: Arc::clone(&owner.ports.query_permits),
-            appender,
+            queriers,
+            ports: owner.ports.clone(),
+            delete_mark,
             previous: None,
             has_added: AtomicBool::new(false),
         }
@@ -59,59 +72,87 @@ impl SlotFiller {
     ///
     /// # Errors
     /// A temporary error at once, since later rules may read the result; any other after the remaining rules.
-    pub(super) async fn fill(&mut self, slot_ms: TimestampMs, next: NextSlot) -> Result<(), RulerError> {
+    pub(super) async fn fill(
+        &mut self,
+        slot_ms: TimestampMs,
+        next: NextSlot,
+        evidence: &OutageEvidence,
+    ) -> Result<(), RulerError> {
         let group = Arc::clone(&self.recorder.group);
         let time_ms = slot_ms - group.query_offset_ms;
-        let before = match self.previous.take() {
-            Some((previous_ms, series)) if previous_ms + group.interval_ms == slot_ms => series,
-            _ => self.stored_at(time_ms - group.interval_ms).await?,
+        let previous =
+            self.previous.as_ref().filter(|previous| previous.slot_ms + group.interval_ms == slot_ms);
+        let before = match previous {
+            Some(previous) => &previous.series,
+            None => &self.stored_at(time_ms - group.interval_ms).await?,
         };
-        let mut present = self.stored_at(time_ms).await?;
-        let mut failed = BTreeSet::new();
+        let lacking = previous.filter(|_| group.reads_own_history()).map(|previous| previous.lacking.clone());
+        let series = self.stored_at(time_ms).await?;
+        let mut slot = SlotResults {
+            slot_ms,
+            was_evaluated: !series.is_empty(),
+            series,
+            lacking: lacking.unwrap_or_default(),
+        };
+        // The series of these rules do not end, just as those of a rule that fails at a current slot.
+        let objected =
+            (0..group.rules.len()).filter(|index| evidence.find_objection(*index, slot_ms).is_some());
+        let mut uncertain: BTreeSet<&str> = objected.map(|index| group.rules[index].name()).collect();
         let mut outcome = Ok(());
         for run in &group.inputs.independent {
-            for (index, error) in self.add_results(run.clone(), time_ms, &mut present).await {
+            for (index, error) in self.add_results(run.clone(), &mut slot, evidence).await {
                 if error.is_temporary() {
                     return Err(error);
                 }
-                failed.insert(group.rules[index].name());
-                outcome = Err(error);
+                let name = group.rules[index].name();
+                uncertain.insert(name);
+                slot.lacking.insert(name.to_owned());
+                outcome = outcome.and(Err(RulerError::Uncertain(format!("rule {name}: {}", chain(&error)))));
             }
-            // A later rule of the same name may still write a series, and the series of a failed rule stay, as at a current slot.
+            // A later rule of the same name may still write a series.
             let later = recorded_names(&group.rules[run.end..]);
             let mut complete = recorded_names(&group.rules[run.clone()]);
-            complete.retain(|name| !later.contains(name) && !failed.contains(name));
-            let ended =
-                markers(before.difference(&present).filter(|labels| complete.contains(labels.metric_name())));
+            complete.retain(|name| !later.contains(name) && !uncertain.contains(name));
+            let ended = markers(
+                before.difference(&slot.series).filter(|labels| complete.contains(labels.metric_name())),
+            );
             self.store(ended, time_ms).await?;
         }
         if next == NextSlot::Stored {
             // The next slot was evaluated without knowing the series of this one.
             let next_ms = time_ms + group.interval_ms;
             let continued = self.stored_at(next_ms).await?;
-            self.store(markers(present.difference(&continued)), next_ms).await?;
-        } else if next == NextSlot::Missed {
-            self.previous = Some((slot_ms, present));
+            let ended = markers(
+                slot.series.difference(&continued).filter(|labels| !uncertain.contains(labels.metric_name())),
+            );
+            self.store(ended, next_ms).await?;
         }
+        self.previous = (next == NextSlot::Missed).then_some(slot);
         outcome
     }
 
-    /// Stores the results of a run of independent rules that are not `present`, and adds them to it. Returns the errors, each with the
+    /// Stores the results of a run of independent rules that a slot lacks, and adds them to it. Returns the errors, each with the
     /// index of its rule. No query follows a temporary one.
     async fn add_results(
         &self,
         run: Range<usize>,
-        time_ms: TimestampMs,
-        present: &mut HashSet<LabelSet>,
+        slot: &mut SlotResults,
+        evidence: &OutageEvidence,
     ) -> Vec<(usize, RulerError)> {
+        let group = &self.recorder.group;
+        let time_ms = slot.slot_ms - group.query_offset_ms;
         let mut errors: Vec<(usize, RulerError)> = Vec::new();
         let mut writes = Vec::new();
         let mut waiting_series = 0;
         for index in run {
-            let RuleConfig::Recording(rule) = &self.recorder.group.rules[index] else { continue };
-            match self.evaluate(rule, time_ms).await {
-                Ok(mut missing) => {
-                    missing.retain(|(labels, _)| present.insert(labels.clone()));
+            let RuleConfig::Recording(rule) = &group.rules[index] else { continue };
+            let lacks_input =
+                group.inputs.rules[index].metrics.iter().any(|metric| slot.lacking.contains(metric));
+            let objection = evidence.find_objection(index, slot.slot_ms);
+            let objection = objection.or(lacks_input.then_some("it reads a rule that lacks a result"));
+            match self.find_missing(rule, time_ms, slot, objection).await {
+                Ok(missing) => {
+                    slot.series.extend(missing.iter().map(|(labels, _)| labels.clone()));
                     waiting_series += missing.len();
                     writes.push((index, missing));
                 }
@@ -129,8 +170,41 @@ impl SlotFiller {
         errors
     }
 
+    /// Returns the part of a rule's result that a slot lacks.
+    async fn find_missing(
+        &self,
+        rule: &RecordingRule,
+        time_ms: TimestampMs,
+        slot: &SlotResults,
+        objection: Option<&str>,
+    ) -> Result<RuleSeries, RulerError> {
+        if let Some(reason) = objection.filter(|_| !slot.was_evaluated) {
+            return Err(RulerError::Uncertain(reason.to_owned()));
+        }
+        let mut missing = self.evaluate(rule, time_ms).await?;
+        let shared = missing.extract_if(.., |(labels, _)| slot.series.contains(labels)).count();
+        // A successor checks slots that the former ruler has evaluated. Those are no hole, whatever their input was.
+        if missing.is_empty() {
+            return Ok(missing);
+        }
+        if let Some(reason) = objection {
+            return Err(RulerError::Uncertain(reason.to_owned()));
+        }
+        // An evaluation a moment earlier or later chose other series, as `topk` may. Both together would be wrong.
+        let stored = slot.series.iter().filter(|labels| labels.metric_name() == rule.record).count();
+        if stored > shared && self.count_rules_named(&rule.record) == 1 {
+            return Err(RulerError::Uncertain("a result with other series is stored".to_owned()));
+        }
+        Ok(missing)
+    }
+
+    fn count_rules_named(&self, name: &str) -> usize {
+        let groups = self.ports.configured.get();
+        groups.iter().flat_map(|group| group.recording_rules()).filter(|rule| rule.record == name).count()
+    }
+
     async fn evaluate(&self, rule: &RecordingRule, time_ms: TimestampMs) -> Result<RuleSeries, RulerError> {
-        let _permit = self.query_permits.acquire().await.expect("nothing closes the semaphore");
+        let _permit = self.ports.query_permits.acquire().await.expect("nothing closes the semaphore");
         let result = self.queriers.instant(&rule.expr, time_ms).await?;
         self.recorder.name_results(rule, result).await
     }
@@ -156,11 +230,8 @@ impl SlotFiller {
             // The gap in the rule's input has ended these series at this very time.
             let stored = self.stored_at(time_ms).await?;
             missing.retain(|(labels, _)| !stored.contains(labels));
-            // If the head lacks more than that, the slot is older than it, and nobody knows which series conflict.
-            if missing.len() as u64 == outcome.conflicting {
-                let shifted = self.store(missing, time_ms + AFTER_MARKER_MS).await?;
-                self.has_added.fetch_or(shifted.accepted > 0, Ordering::Relaxed);
-            }
+            let shifted = self.store(missing, time_ms + AFTER_MARKER_MS).await?;
+            self.has_added.fetch_or(shifted.accepted > 0, Ordering::Relaxed);
         }
         match outcome.refused() - outcome.conflicting {
             0 => Ok(()),
@@ -175,20 +246,18 @@ impl SlotFiller {
         }
     }
 
-    /// Returns the series with the names of the group's recording rules that have a value of one slot.
     async fn stored_at(&self, time_ms: TimestampMs) -> Result<HashSet<LabelSet>, RulerError> {
-        let GroupRecorder { group, session, .. } = &self.recorder;
-        let names = recorded_names(&group.rules);
-        let selectors: Vec<_> =
-            names.into_iter().map(|name| vec![Matcher::equal(METRIC_NAME, name)]).collect();
-        let range = TimeRange::new(time_ms, time_ms + AFTER_MARKER_MS);
-        let stored = session.written_series(&selectors, range).await.map_err(RulerError::StoredSeries)?;
-        let external = session::external_labels(&session.state());
-        Ok(stored.iter().map(|labels| external.canonical(labels)).collect())
+        let _permit = self.ports.query_permits.acquire().await.expect("nothing closes the semaphore");
+        self.queriers.list_stored(&self.recorder.group, time_ms).await
     }
 
     async fn store(&self, series: RuleSeries, time_ms: TimestampMs) -> Result<AppendOutcome, RulerError> {
-        append(&*self.appender, series, time_ms).await.map_err(RulerError::Append)
+        // A delete may have begun while the rule was evaluated.
+        let mark = read_delete_mark(&self.recorder.session.state());
+        if !series.is_empty() && (mark.is_none() || mark != self.delete_mark) {
+            return Err(RulerError::Uncertain(DELETED_REASON.to_owned()));
+        }
+        append(&*self.ports.appender, series, time_ms).await.map_err(RulerError::Append)
     }
 }
 

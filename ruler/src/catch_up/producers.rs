@@ -12,7 +12,7 @@ use tracing::warn;
 
 use crate::load::{ConfiguredGroups, LoadedGroup};
 
-/// How long a group waits for producers that do not advance. It then goes on without them, and follows when they fill their slots.
+/// How long a group waits for producers that do not advance. It then gives up those slots, and returns to them if they are filled.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// What one group knows of its producers. Times are the group's own slots.
@@ -27,7 +27,7 @@ pub(super) struct GroupProducers {
     /// The same for all producers at the start.
     first_followed_ms: TimestampMs,
     /// Slots before this time have all their input.
-    reached_ms: TimestampMs,
+    pub(super) reached_ms: TimestampMs,
     waiting_since: Option<Instant>,
 }
 
@@ -91,7 +91,7 @@ impl GroupProducers {
                 ));
             }
         }
-        if reached_ms > self.reached_ms {
+        if reached_ms > self.reached_ms || !changed.is_empty() {
             self.stop_waiting();
         }
         self.reached_ms = reached_ms;
@@ -99,7 +99,7 @@ impl GroupProducers {
     }
 
     /// Returns whether a slot need not wait for producers any longer.
-    pub(super) fn have_reached(&mut self, slot_ms: TimestampMs) -> bool {
+    pub(super) fn is_wait_over(&mut self, slot_ms: TimestampMs) -> bool {
         slot_ms < self.reached_ms || self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= WAIT_MAX
     }
 

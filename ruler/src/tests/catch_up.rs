@@ -21,7 +21,7 @@ const INTERVAL_MS: i64 = 100;
 const RULES: &str =
     "groups:\n- {name: g, interval: 100ms, rules: [{record: r, expr: up}, {alert: A, expr: down}]}\n";
 
-/// Bootstraps a cluster that accepts late samples. It has no shards, so no result counts as stored.
+/// Bootstraps a cluster that accepts late samples.
 fn control_with_window(connector: &Connector) -> MemControl {
     let settings = ClusterSettings {
         name: CLUSTER.to_owned(),
@@ -97,6 +97,25 @@ async fn failed_slots_are_filled_in_order_and_without_alerts() {
     until(|| count(&context, "filled") >= 3 && count(&context, "filled") == count(&context, "missed")).await;
     assert_eq!(count(&context, "abandoned"), 0);
     stop(context).await;
+}
+
+#[tokio::test]
+async fn a_rule_with_incomplete_input_and_its_readers_are_left_out_and_shown() {
+    let rules = "groups: [{name: g, interval: 100ms, rules: [{record: gap, expr: interrupted}, {record: reader, expr: gap}, {record: r, expr: up}]}]";
+    let mut bench = RulerBench::with_control(rules, control_with_window);
+    bench.add_failing_querier();
+    bench.control.raise_level();
+    let (context, ruler) = bench.start("r").await;
+    until(|| count(&context, "abandoned") >= 2).await;
+    assert_eq!(ruler.groups()[0].missing_results[0].reason, "rule gap: a gap");
+    stop(context).await;
+    let mut filled = BTreeSet::new();
+    while let Ok(event) = bench.events.try_recv() {
+        if let RulerEvent::Wrote("late", series, ..) = event {
+            filled.insert(series);
+        }
+    }
+    assert_eq!(Vec::from_iter(filled), ["r"]);
 }
 
 #[tokio::test]

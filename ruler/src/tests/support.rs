@@ -11,8 +11,12 @@ use discovery::AlertingConfig;
 use discovery::kubernetes::KubernetesClusters;
 use model::{LabelSet, is_stale};
 use proto::connect::Connector;
+use proto::query::catch_up_server::{CatchUp, CatchUpServer};
 use proto::query::query_server::{Query, QueryServer};
-use proto::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse, Sample};
+use proto::query::{
+    InputRequest, InputResponse, InstantRequest, InstantResponse, ReachRequest, ReachResponse, Sample,
+    StoredRequest, StoredResponse, TimeSpan,
+};
 use service::ServiceContext;
 use session::{ClusterSession, SessionConfig};
 use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
@@ -37,6 +41,7 @@ pub(super) enum RulerEvent {
 type QueryResult = Result<Vec<(LabelSet, f64)>, Status>;
 type Script = Arc<dyn Fn(&str, i64) -> QueryResult + Send + Sync>;
 
+#[derive(Clone)]
 struct TestQuerier {
     name: &'static str,
     script: Script,
@@ -60,6 +65,20 @@ impl Query for TestQuerier {
 
     async fn reach(&self, _: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {
         Ok(Response::new(ReachResponse {}))
+    }
+}
+
+/// Says that nothing is stored, and that all input is complete except that of the query `interrupted`.
+#[tonic::async_trait]
+impl CatchUp for TestQuerier {
+    async fn input(&self, request: Request<InputRequest>) -> Result<Response<InputResponse>, Status> {
+        let InputRequest { query, start_ms, end_ms, .. } = request.into_inner();
+        let incomplete = Vec::from_iter((query == "interrupted").then_some(TimeSpan { start_ms, end_ms }));
+        Ok(Response::new(InputResponse { incomplete, reason: "a gap".to_owned(), is_overdue: false }))
+    }
+
+    async fn stored(&self, _: Request<StoredRequest>) -> Result<Response<StoredResponse>, Status> {
+        Ok(Response::new(StoredResponse::default()))
     }
 }
 
@@ -130,7 +149,10 @@ impl RulerBench {
     ) {
         let address = format!("{name}.test:1");
         let querier = TestQuerier { name, script: Arc::new(script), events: self.sender.clone() };
-        self.connector.serve_in_process(&address, Routes::new(QueryServer::new(querier)));
+        self.connector.serve_in_process(
+            &address,
+            Routes::new(QueryServer::new(querier.clone())).add_service(CatchUpServer::new(querier)),
+        );
         self.control.add_member(MemberRole::Querier, name, &address);
     }
 

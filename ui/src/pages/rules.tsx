@@ -52,6 +52,44 @@ const columns = (group: RuleGroup): Column<Rule>[] => [
   { title: 'Duration', isNumber: true, cell: (rule) => seconds(rule.evaluationTime), sort: (rule) => rule.evaluationTime },
 ];
 
+function quoteForShell(text: string): string {
+  return /^[\w./:-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+}
+
+function BackfillCommand({ group, span, flag }: { group: RuleGroup; span: { start: string; end: string }; flag?: string }) {
+  // The file of another cluster's group begins with the name of that cluster.
+  const prefix = `${group.cluster?.name}:`;
+  const file = group.file.startsWith(prefix) ? group.file.slice(prefix.length) : group.file;
+  // The span includes its end, and --end does not.
+  const end = new Date(Date.parse(span.end) + 1).toISOString();
+  const words = ['norn backfill', quoteForShell(file), flag, `--group=${quoteForShell(group.name)}`, `--start=${span.start}`, `--end=${end}`];
+  return (
+    <div className="mono" style={{ overflowWrap: 'anywhere', userSelect: 'all' }}>
+      {words.filter(Boolean).join(' ')}
+    </div>
+  );
+}
+
+/** The times for which a group's results are missing or doubtful, each with the command that repairs them. */
+function BackfillNotices({ group }: { group: RuleGroup }) {
+  return (
+    <>
+      {group.missingResults?.map((span) => (
+        <Notice tone="warn" key={span.start}>
+          {`Evaluations from ${time(Date.parse(span.start))} to ${time(Date.parse(span.end))} were missed and not made up for (${span.reason}). If their input is complete by now, this command fills them:`}
+          <BackfillCommand group={group} span={span} />
+        </Notice>
+      ))}
+      {group.lateInput && (
+        <Notice tone="warn">
+          {`Input from ${time(Date.parse(group.lateInput.start))} to ${time(Date.parse(group.lateInput.end))} arrived late, so results for that time may be missing or wrong. Once all of it has arrived, this command computes them again:`}
+          <BackfillCommand group={group} span={group.lateInput} flag="--replace" />
+        </Notice>
+      )}
+    </>
+  );
+}
+
 export default function RulesPage() {
   const [text, setText] = useAddressField('filter');
   const [health, setHealth] = useAddressField('health');
@@ -92,11 +130,7 @@ export default function RulesPage() {
                     </span>
                   }
                 >
-                  {group.lateInput && (
-                    <Notice tone="warn">
-                      {`Input from ${time(Date.parse(group.lateInput.start))} to ${time(Date.parse(group.lateInput.end))} arrived late. Missing results are added, but values that were already recorded for that time may be incomplete.`}
-                    </Notice>
-                  )}
+                  <BackfillNotices group={group} />
                   <DataTable label={`Rules of ${group.name}`} rows={group.rules.toSorted((a, b) => Number(isFailing(b)) - Number(isFailing(a)))} columns={columns(group)} id={(rule, at) => `${rule.name} ${at}`} />
                 </Card>
               ))}

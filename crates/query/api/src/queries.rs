@@ -294,12 +294,25 @@ impl Queries {
         scope: ReadScope,
         read: impl Fn(Arc<dyn Queryable>) -> F,
     ) -> Result<T, ApiError> {
+        self.read_from(&*self.ports.views, scope, read).await
+    }
+
+    /// Runs a read that is no PromQL query over the given views.
+    ///
+    /// # Errors
+    /// Fails like [`Queries::read_own`].
+    pub async fn read_from<T, F: Future<Output = Result<T, ApiError>>>(
+        &self,
+        views: &dyn ViewSource,
+        scope: ReadScope,
+        read: impl Fn(Arc<dyn Queryable>) -> F,
+    ) -> Result<T, ApiError> {
         let mut context = self.read_context(scope);
         let outcome = loop {
             if let Err(refusal) = context.admit().await {
                 break Err(refusal);
             }
-            let outcome = read(self.scoped_view(&*self.ports.views, &context)).await;
+            let outcome = read(self.scoped_view(views, &context)).await;
             if !context.must_retry(&outcome) {
                 break outcome;
             }

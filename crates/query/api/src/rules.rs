@@ -14,8 +14,8 @@ use crate::params::{Params, parse_bool};
 use crate::query::clusters;
 use crate::query_api::QueryApi;
 use crate::sources::{
-    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, Rule, RuleGroup, RuleGroups, RuleKind,
-    own_rules,
+    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, Rule, RuleGroup,
+    RuleGroups, RuleKind, own_rules,
 };
 
 /// Which rules are asked for; an empty list leaves nothing out.
@@ -176,6 +176,8 @@ struct GroupJson<'a> {
     limit: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     late_input: Option<TimeRangeJson>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    missing_results: &'a [MissingResults],
     #[serde(serialize_with = "as_json::finite")]
     evaluation_time: f64,
     #[serde(serialize_with = "as_json::rfc3339")]
@@ -203,6 +205,7 @@ impl<'a> GroupJson<'a> {
             interval: group.interval_seconds,
             limit: group.limit,
             late_input: group.late_input.map(|range| TimeRangeJson { start: range.start, end: range.end }),
+            missing_results: &group.missing_results,
             evaluation_time: group.evaluation_seconds,
             last_evaluation: group.last_evaluation_ms,
             cluster: group.cluster.as_ref(),

@@ -135,11 +135,26 @@ pub struct GroupCluster {
     pub url: String,
 }
 
+/// Consecutive evaluations that a group's recording rules missed and did not make up for.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct MissingResults {
+    /// The time of the first one.
+    #[serde(serialize_with = "as_json::rfc3339")]
+    pub start: TimestampMs,
+    /// The time of the last one.
+    #[serde(serialize_with = "as_json::rfc3339")]
+    pub end: TimestampMs,
+    /// Why the first one was given up.
+    pub reason: String,
+}
+
 /// Rules that are evaluated together, in order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleGroup {
     /// The latest time for which input of its recording rules arrived after they were evaluated.
     pub late_input: Option<model::TimeRange>,
+    /// The latest evaluations that were given up.
+    pub missing_results: Vec<MissingResults>,
     /// Its name, unique within the file.
     pub name: String,
     /// The file that defines it.

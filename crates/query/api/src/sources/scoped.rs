@@ -54,6 +54,10 @@ pub async fn own_rules(
     let mut found = source.groups(AlertList::Listed, clusters).await?;
     for group in &mut found.groups {
         group.rules.retain_mut(|rule| keep_own(rule, caller, wanted));
+        // A reason may name any series.
+        for missing in &mut group.missing_results {
+            missing.reason = "the ruler's log has the reason".to_owned();
+        }
     }
     found.groups.retain(|group| !group.rules.is_empty());
     Ok(found)

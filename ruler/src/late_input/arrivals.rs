@@ -1,6 +1,6 @@
 //! Notices for all groups of a ruler that samples have arrived late, as when a sender delivers its backlog.
 //!
-//! It asks each shard about all metrics. Only where something was late does a group ask about its own ([`super::late_input`]), so the
+//! It asks each shard about all metrics. Only where something was late does a group ask about its own ([`super::LateInput`]), so the
 //! usual cost does not grow with the number of groups.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,6 +11,8 @@ use model::{ShardId, TimestampMs};
 use parking_lot::Mutex;
 use session::{ClusterSession, ShardMark};
 use tracing::{debug, info};
+
+use crate::catch_up::read_delete_mark;
 
 /// How often the shards are asked.
 const ROUND: Duration = Duration::from_secs(10);
@@ -34,8 +36,13 @@ pub(super) struct LateArrival {
 #[derive(Default)]
 pub(crate) struct LateArrivals(Mutex<VecDeque<LateArrival>>);
 
-/// A shard's mark, and the time from which samples count as current after it.
-type ShardPosition = (ShardMark, TimestampMs);
+/// How far a shard has been examined.
+struct ShardPosition {
+    mark: ShardMark,
+    /// Samples from before this time that arrive after the mark are late.
+    late_before_ms: TimestampMs,
+    delete_mark: Option<u32>,
+}
 
 impl LateArrivals {
     /// Returns the number of the newest arrival, or 0.
@@ -49,12 +56,12 @@ impl LateArrivals {
     }
 
     /// Asks the shards for as long as it is polled.
-    pub(super) async fn watch(&self, session: &ClusterSession) {
+    pub(crate) async fn watch(&self, session: &ClusterSession) {
         let mut positions = BTreeMap::<ShardId, ShardPosition>::new();
         loop {
             let shards = session.active_shards().into_iter();
             let asked = shards.map(|shard| self.advance(session, shard, positions.remove(&shard)));
-            positions = join_all(asked).await.into_iter().flatten().map(|at| (at.0.shard(), at)).collect();
+            positions = join_all(asked).await.into_iter().flatten().map(|at| (at.mark.shard(), at)).collect();
             tokio::time::sleep(ROUND).await;
         }
     }
@@ -67,7 +74,8 @@ impl LateArrivals {
         position: Option<ShardPosition>,
     ) -> Option<ShardPosition> {
         let next_late_before_ms = TimestampMs::now().saturating_sub(LATE_MS);
-        let changes = match session.changes_since(shard, position.as_ref().map(|(mark, _)| mark), &[]).await {
+        let delete_mark = read_delete_mark(&session.state());
+        let changes = match session.changes_since(shard, position.as_ref().map(|at| &at.mark), &[]).await {
             Ok(changes) => changes,
             Err(error) => {
                 // The shard takes no samples then, and the old mark covers whatever it takes until the next round.
@@ -76,15 +84,18 @@ impl LateArrivals {
             }
         };
         match (position, changes.unchanged_until_ms) {
-            (Some((since, late_before_ms)), Some(until_ms)) if until_ms < late_before_ms => {
-                self.note(since, late_before_ms);
+            // A shard counts a delete as a change too.
+            (Some(at), _)
+                if at.delete_mark.is_none() || at.delete_mark != read_delete_mark(&session.state()) => {}
+            (Some(at), Some(until_ms)) if until_ms < at.late_before_ms => {
+                self.note(at.mark, at.late_before_ms)
             }
             (Some(_), None) => {
-                info!(%shard, "a replica has restarted or is away; rules miss the late samples of the last seconds");
+                info!(%shard, "a replica has restarted or is away; late input of the last seconds is not shown");
             }
             _ => {}
         }
-        Some((changes.mark, next_late_before_ms))
+        Some(ShardPosition { mark: changes.mark, late_before_ms: next_late_before_ms, delete_mark })
     }
 
     fn note(&self, since: ShardMark, late_before_ms: TimestampMs) {
