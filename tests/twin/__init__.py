@@ -6,5 +6,8 @@ link          a network link that can be cut
 twins         the processes of Norn, and Prometheus
 faults        what happens to Norn alone
 history       the comparison of what both have stored and sent
+seeds         the command line
+invented      a test of its own: faults after which rules could store what no undisturbed server has
+late_results  the processes of that test, and its checks
 long_outages  a test of its own: kube-prometheus's rules after ten minutes of outage
 """

@@ -5,7 +5,15 @@ from itertools import pairwise
 
 from harness.systems import System
 
-from .setup import EVALUATION_SECONDS, FOR_SECONDS, LOOKBACK_SECONDS, SCRAPE_SECONDS, SPIKE_PERIOD_SECONDS, SPIKE_SECONDS
+from .setup import (
+    EVALUATION_SECONDS,
+    FOR_SECONDS,
+    LOOKBACK_SECONDS,
+    SCRAPE_SECONDS,
+    SPIKE_PERIOD_SECONDS,
+    SPIKE_SECONDS,
+    STEP_RATIO_MAX,
+)
 from .twins import Twins
 from .world import series_name
 
@@ -66,9 +74,15 @@ class History:
                 yield f"{name} fired before its time"
 
     def find_holes(self) -> Iterator[str]:
+        """A result may be missing only where a scrape of the rule's input is."""
         for name, samples in self.read_samples(RECORDED).items():
+            inputs = self.read_samples(f'level{{job="{"remote" if "remote:" in name else "hub"}"}}').values()
+            steps = (step for series in inputs for step in pairwise(at for at, _ in series))
+            gaps = [(start, end) for start, end in steps if end - start > STEP_RATIO_MAX * SCRAPE_SECONDS]
             for (before, _), (after, _) in pairwise(samples):
-                if abs(after - before - EVALUATION_SECONDS) > TOLERANCE_SECONDS:
+                missed = [before + EVALUATION_SECONDS * step for step in range(1, round((after - before) / EVALUATION_SECONDS))]
+                is_in_gap = [any(start < at < end + EVALUATION_SECONDS for start, end in gaps) for at in missed]
+                if abs(after - before - EVALUATION_SECONDS * (1 + sum(is_in_gap))) > TOLERANCE_SECONDS:
                     yield f"{name} has no result between {before} and {after}"
 
 
