@@ -53,6 +53,9 @@ class Upgrade(unittest.TestCase):
     def test_the_values_of_0_4_change_nothing_immutable_and_no_setting(self) -> None:
         self.assert_values_change_nothing("0.4.0")
 
+    def test_the_values_of_0_5_change_nothing_immutable_and_no_setting(self) -> None:
+        self.assert_values_change_nothing("0.5.0")
+
     def assert_values_change_nothing(self, version: str) -> None:
         shutil.unpack_archive(CHART.parent / f"released/norn-{version}.tgz", self.directory / version)
         released = self.directory / version / "norn"

@@ -40,10 +40,15 @@ struct Release {
     /// Whether it accepts `norn.cluster.key_file`.
     knows_key: bool,
     /// What its ingester logs on a disk of today's level.
-    refusal: &'static str,
+    refusal: String,
 }
 
 impl Release {
+    /// Describes a release from 0.2.0 on, which knows cluster levels and the key.
+    fn with_levels(version: &'static str) -> Self {
+        Self { version, binary: Self::binary(version), knows_key: true, refusal: name_required_release() }
+    }
+
     fn binary(version: &str) -> PathBuf {
         Path::new(&required_path("NORN_TEST_RELEASED")).join(version)
     }
@@ -56,6 +61,11 @@ impl Release {
         }
         cluster.begin_release(name, BinaryRelease::Earlier(&self.binary));
     }
+}
+
+/// Returns how a refusal names the releases that read today's level.
+fn name_required_release() -> String {
+    format!("norn {} or newer", ClusterLevel::NEWEST.first_release().expect("it is in the table"))
 }
 
 /// Queries that go on beside an upgrade.
@@ -169,32 +179,32 @@ fn admin_level(cluster: &LocalCluster, action: &str) {
 #[ignore = "needs the released binaries"]
 async fn a_cluster_of_0_1_is_upgraded_process_by_process_and_back() {
     let version = "0.1.0";
-    let refusal = "it has format 3, and this version writes 2";
+    let refusal = "it has format 3, and this version writes 2".to_owned();
     upgrade_from(&Release { version, binary: Release::binary(version), knows_key: false, refusal }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
 async fn a_cluster_of_0_2_is_upgraded_process_by_process_and_back() {
-    let version = "0.2.0";
-    let refusal = "norn 0.5.0 or newer";
-    upgrade_from(&Release { version, binary: Release::binary(version), knows_key: true, refusal }).await;
+    upgrade_from(&Release::with_levels("0.2.0")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
 async fn a_cluster_of_0_3_is_upgraded_process_by_process_and_back() {
-    let version = "0.3.0";
-    let refusal = "norn 0.5.0 or newer";
-    upgrade_from(&Release { version, binary: Release::binary(version), knows_key: true, refusal }).await;
+    upgrade_from(&Release::with_levels("0.3.0")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
 async fn a_cluster_of_0_4_is_upgraded_process_by_process_and_back() {
-    let version = "0.4.0";
-    let refusal = "norn 0.5.0 or newer";
-    upgrade_from(&Release { version, binary: Release::binary(version), knows_key: true, refusal }).await;
+    upgrade_from(&Release::with_levels("0.4.0")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
+async fn a_cluster_of_0_5_is_upgraded_process_by_process_and_back() {
+    upgrade_from(&Release::with_levels("0.5.0")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -275,13 +285,16 @@ async fn upgrade_from(released: &Release) {
 
 /// Makes sure that no process of the release before comes back to a cluster with a higher level, and that each says why.
 async fn refuses_earlier_releases(cluster: &mut LocalCluster, released: &Release) {
+    let level = ClusterLevel::NEWEST;
+    let required = name_required_release();
     let too_new =
-        format!("has level 6, which norn {} does not read: start norn 0.5.0 or newer", released.version);
+        format!("has level {level}, which norn {} does not read: start {required}", released.version);
     // A member joins and asks for the state at the same time, and stops at the first refusal.
-    let unreadable = format!("needs cluster level 6, and norn {} reads up to", released.version);
-    for (name, reasons) in
-        [("ingester-1", vec![released.refusal]), ("scraper-0", vec![too_new.as_str(), unreadable.as_str()])]
-    {
+    let unreadable = format!("needs cluster level {level}, and norn {} reads up to", released.version);
+    for (name, reasons) in [
+        ("ingester-1", vec![released.refusal.as_str()]),
+        ("scraper-0", vec![too_new.as_str(), unreadable.as_str()]),
+    ] {
         released.roll_back(cluster, name).await;
         let refused = cluster.again(name);
         until("a refusal", async || {
