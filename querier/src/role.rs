@@ -36,6 +36,7 @@ use crate::serve::clusters::ClustersService;
 use crate::serve::rules::InstantService;
 use crate::serve::thanos::ThanosServices;
 use crate::sources::thanos_stores::ThanosStores;
+use crate::status::alarms::FiringAlarms;
 use crate::status::overview::ClusterOverview;
 use crate::status::pages::{AllRules, AllTargets};
 use crate::status::rules::RulersPort;
@@ -60,6 +61,7 @@ pub struct QuerierRole {
     usage: Option<Arc<UsageSender>>,
     clusters: Arc<ClusterSet>,
     cluster_list: Arc<ClusterList>,
+    alarms: Arc<FiringAlarms>,
 }
 
 impl QuerierRole {
@@ -72,18 +74,7 @@ impl QuerierRole {
         context: &ServiceContext,
         session: Arc<ClusterSession>,
     ) -> Result<Self, QuerierError> {
-        let limit = config.engine.config();
-        let limits = [
-            ("query.max-concurrency", config.queries.concurrency_max as u64),
-            ("query.max-queued", config.queries.queued_max as u64),
-            ("query.max-series", config.series_max as u64),
-            ("query.max-memory-bytes", limit.memory_bytes_max),
-            ("query.max-total-memory-bytes", limit.memory_bytes_total_max),
-            ("query.max-samples", limit.samples_max),
-        ];
-        if let Some((name, _)) = limits.into_iter().find(|(_, limit)| *limit == 0) {
-            return Err(QuerierError::ZeroLimit { name });
-        }
+        check_limits(&config)?;
         let concurrency_max = config.queries.concurrency_max;
         let engine = Arc::new(config.engine.clone());
         let metrics =
@@ -130,7 +121,20 @@ impl QuerierRole {
             Arc::new(SeriesDeletes { data_nodes, now_ms: TimestampMs::now, orders: AtomicU64::default() });
         let queries = Arc::new(queries);
         let context = context.clone();
-        Ok(Self { queries, context, config, session, deletes, views, log, usage, clusters, cluster_list })
+        let alarms = Arc::new(FiringAlarms::new(Arc::clone(&session), &config.status.external.url));
+        Ok(Self {
+            queries,
+            context,
+            config,
+            session,
+            deletes,
+            views,
+            log,
+            usage,
+            clusters,
+            cluster_list,
+            alarms,
+        })
     }
 
     /// Returns the list of remote clusters, for reloads.
@@ -220,6 +224,7 @@ impl QuerierRole {
             clusters: Arc::clone(&self.clusters),
             queries: Arc::clone(&self.queries),
             rulers: self.rulers(),
+            alarms: Arc::clone(&self.alarms),
             scrapers: self.scrapers(),
             shutdown: self.context.shutdown(),
         }))
@@ -230,7 +235,11 @@ impl QuerierRole {
     }
 
     fn all_rules(&self) -> AllRules {
-        AllRules { clusters: Arc::clone(&self.clusters), own: self.rulers() }
+        AllRules {
+            clusters: Arc::clone(&self.clusters),
+            own: self.rulers(),
+            alarms: Arc::clone(&self.alarms),
+        }
     }
 
     fn rulers(&self) -> RulersPort {
@@ -281,6 +290,9 @@ impl QuerierRole {
             shutdown.run_until_cancelled(following).await;
             Ok::<(), Infallible>(())
         });
+        if self.is_member() {
+            self.context.spawn("list of alarms", Arc::clone(&self.alarms).run(self.context.shutdown()));
+        }
         self.check_clusters();
     }
 
@@ -298,6 +310,22 @@ impl QuerierRole {
             Ok::<(), Infallible>(())
         });
     }
+}
+
+fn check_limits(config: &QuerierConfig) -> Result<(), QuerierError> {
+    let limit = config.engine.config();
+    let limits = [
+        ("query.max-concurrency", config.queries.concurrency_max as u64),
+        ("query.max-queued", config.queries.queued_max as u64),
+        ("query.max-series", config.series_max as u64),
+        ("query.max-memory-bytes", limit.memory_bytes_max),
+        ("query.max-total-memory-bytes", limit.memory_bytes_total_max),
+        ("query.max-samples", limit.samples_max),
+    ];
+    if let Some((name, _)) = limits.into_iter().find(|(_, limit)| *limit == 0) {
+        return Err(QuerierError::ZeroLimit { name });
+    }
+    Ok(())
 }
 
 async fn know_shards(session: &ClusterSession) {

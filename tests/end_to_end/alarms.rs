@@ -119,6 +119,16 @@ async fn start(dir: &Path, receivers: &Receivers) -> (LocalCluster, ScrapeTarget
     (cluster, target, flags)
 }
 
+/// Waits until the list behind the page Alerts has an alarm, and returns its group.
+async fn until_listed(api: &ApiClient, name: &str) -> Value {
+    until(&format!("{name} to be listed"), async || {
+        let data = api.data("/api/v1/rules", &[("type", "alert"), ("rule_name[]", name)]).await?;
+        assert_eq!(data["groups"], Value::Array(Vec::new()), "an alarm is not a rule");
+        data["alarms"].get(0).cloned().ok_or_else(|| data.to_string())
+    })
+    .await
+}
+
 /// Returns the name of the process whose gauge is 1.
 async fn the_one<'a>(processes: &[(&'a str, String)], gauge: &str) -> &'a str {
     until(gauge, async || {
@@ -157,8 +167,9 @@ async fn survivors_tell_of_a_lost_majority_and_resolve_nothing() {
     for alarm in receivers.until_received("NornControlGroupUnavailable").await {
         let runbook = alarm["annotations"]["runbook_url"].as_str().expect("a link");
         let page = reqwest::get(runbook).await.expect("a survivor serves it").text().await.expect("text");
-        assert!(page.starts_with("# NornControlGroupUnavailable\n"), "{runbook}: {page}");
+        assert!(page.contains(">NornControlGroupUnavailable</h1>"), "{runbook}: {page}");
     }
+    until_listed(&cluster.api(), "NornControlGroupUnavailable").await;
     receivers.assert_errors_fire();
     receivers.assert_watchdog_has_ended();
 
@@ -228,8 +239,9 @@ async fn norn_watches_itself_without_rules_for_that_and_without_its_bucket() {
     let s3 = MemS3::start().expect("a free port");
     fs::write(dir.path().join("s3.yml"), s3.thanos_yaml("norn")).expect("a file");
     let rules = "groups: [{name: g, rules: [{alert: Watchdog, expr: vector(1)}, {alert: Wrong, expr: 'label_replace(vector(1), \"a\", \"\", \"\", \"(\")'}]}]";
+    let listener = format!("127.0.0.1:{}", free_ports(1));
     let away = format!(
-        "norn: {{global: {{clusters: [{{name: us, addresses: ['127.0.0.1:{}']}}]}}}}\n",
+        "norn: {{global: {{listen_address: '{listener}', clusters: [{{name: us, addresses: ['127.0.0.1:{}']}}]}}}}\n",
         free_ports(1)
     );
     let mut flags =
@@ -258,4 +270,17 @@ async fn norn_watches_itself_without_rules_for_that_and_without_its_bucket() {
     let (_, metrics) = norn.api().get("/metrics").await.expect("it answers");
     assert!(metrics.contains("\nnorn_alarm_causes{alarm=\"NornRulesFailing\"} 1\n"), "{metrics}");
     assert!(receivers.has_fired_throughout("Watchdog"), "rules are evaluated");
+    assert_another_cluster_lists_alarm(&listener).await;
+}
+
+/// Starts a cluster without rules and Alertmanager, which reads the one that listens at `address`.
+async fn assert_another_cluster_lists_alarm(address: &str) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = format!("norn: {{global: {{clusters: [{{name: eu, addresses: ['{address}']}}]}}}}");
+    fs::write(dir.path().join("hub.yml"), config).expect("a file");
+    let hub = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=hub.yml"]).await;
+    let group = until_listed(&hub.api(), "NornNotificationsFailing").await;
+    let alarm = &group["rules"][0]["alerts"][0];
+    assert_eq!(alarm["labels"]["cluster"], "eu", "{group}");
+    assert!(alarm["annotations"]["description"].to_string().contains("webhook"), "{group}");
 }

@@ -43,6 +43,8 @@ fn comparable(value: &mut Value) {
             for name in ["activeAt", "keepFiringSince", "lastEvaluation", "evaluationTime", "file"] {
                 members.remove(name);
             }
+            // The machine's disk may be nearly full.
+            members.remove("alarms");
             // Prometheus's groups name no cluster.
             if members.contains_key("rules") {
                 members.remove("cluster");

@@ -41,6 +41,7 @@ use crate::clusters::{ChosenClusters, ClusterSet, UnknownCluster};
 use crate::fan_out::FanOut;
 use crate::local::queryable::PartSet;
 use crate::sources::{ClusterMark, KnownCluster, SourceChanges, SourceOptions, mark_from_wire, mark_to_wire};
+use crate::status::alarms::FiringAlarms;
 use crate::status::pages::{label_alerts, label_targets, mark_own_groups};
 use crate::status::rules::RulersPort;
 use crate::status::targets::{ScrapersPort, distinct_dropped};
@@ -67,6 +68,7 @@ pub(crate) struct ClustersService {
     pub(crate) clusters: Arc<ClusterSet>,
     pub(crate) queries: Arc<Queries>,
     pub(crate) rulers: RulersPort,
+    pub(crate) alarms: Arc<FiringAlarms>,
     pub(crate) scrapers: ScrapersPort,
     pub(crate) shutdown: CancellationToken,
 }
@@ -421,6 +423,7 @@ impl ClustersApi for ClustersService {
         let mut warnings = Vec::new();
         if let Some(own) = &view.own {
             (groups, warnings) = self.rulers.reported(alerts).await;
+            groups.extend(self.alarms.to_group(alerts));
             label_alerts(&mut groups, &own.view.external);
             mark_own_groups(&mut groups, &self.clusters);
         }

@@ -21,6 +21,7 @@ use proto::scrape::{Target, TargetsResponse};
 use selection::ExternalLabels;
 use storage::StorageError;
 
+use super::alarms::{FiringAlarms, lists_alarms};
 use super::rules::{RulersPort, group_from_wire};
 use super::targets::{ScrapersPort, active};
 use crate::clusters::{ChosenClusters, ClusterSet};
@@ -32,6 +33,7 @@ use crate::sources::{KnownCluster, RemoteQuerier, partial_warning};
 pub(crate) struct AllRules {
     pub(crate) clusters: Arc<ClusterSet>,
     pub(crate) own: RulersPort,
+    pub(crate) alarms: Arc<FiringAlarms>,
 }
 
 /// The targets of all clusters.
@@ -150,15 +152,19 @@ impl RulesSource for AllRules {
         if groups.iter().any(|group| !group.has_scope) && self.clusters.inherits_global_rules() {
             warnings.push(ClusterSet::INHERITED_SCOPE.to_owned());
         }
+        if view.own.is_some() {
+            groups.extend(self.alarms.to_group(alerts));
+        }
         mark_own_groups(&mut groups, &self.clusters);
         let (others, missing) = view.rules(alerts).await?;
         warnings.extend(missing);
-        let mut listed = Vec::with_capacity(groups.len() + others.len());
+        let mut listed = RuleGroups { warnings, ..RuleGroups::default() };
         for group in groups.into_iter().chain(others) {
             let cluster = view.cluster_of(&group);
-            listed.push(group_from_wire(group, cluster, alerts));
+            let list = if lists_alarms(&group) { &mut listed.alarms } else { &mut listed.groups };
+            list.push(group_from_wire(group, cluster, alerts));
         }
-        Ok(RuleGroups { groups: listed, warnings })
+        Ok(listed)
     }
 
     async fn alertmanagers(&self) -> Result<Alertmanagers, StorageError> {

@@ -88,6 +88,7 @@ impl RulesSource for RulersPort {
         let (groups, warnings) = self.reported(alerts).await;
         Ok(RuleGroups {
             groups: groups.into_iter().map(|group| group_from_wire(group, None, alerts)).collect(),
+            alarms: Vec::new(),
             warnings,
         })
     }

@@ -35,13 +35,10 @@ pub(crate) async fn rules(api: Arc<QueryApi>, params: Params) -> Result<ApiRespo
     let wanted = Wanted::read(&api, &params).await?;
     let limit = page_size(&params)?;
     let alerts = if excludes_alerts(&params)? { AlertList::LeftOut } else { AlertList::Listed };
-    let RuleGroups { mut groups, warnings } =
+    let RuleGroups { mut groups, mut alarms, warnings } =
         own_rules(&*api.rules, &params.caller, alerts, &clusters(&params)).await?;
-    for group in &mut groups {
-        let is_meant = wanted.has_group(group);
-        group.rules.retain(|rule| is_meant && wanted.has_rule(rule));
-    }
-    groups.retain(|group| !group.rules.is_empty());
+    wanted.filter(&mut groups);
+    wanted.filter(&mut alarms);
     let token = params.get("group_next_token");
     if !token.is_empty() {
         let start = groups.iter().position(|group| group.token() == token).ok_or_else(|| {
@@ -54,7 +51,8 @@ pub(crate) async fn rules(api: Arc<QueryApi>, params: Params) -> Result<ApiRespo
     let weight = groups.iter().map(|group| 8 + group.rules.iter().map(Rule::weight).sum::<usize>()).sum();
     let response = ApiResponse::new(weight, move |json| {
         let groups = groups.iter().map(GroupJson::new).collect();
-        json.serialize(&GroupsPageJson { groups, group_next_token: next });
+        let alarms = alarms.iter().map(GroupJson::new).collect();
+        json.serialize(&GroupsPageJson { groups, alarms, group_next_token: next });
     });
     Ok(response.with_notices(warnings, Vec::new()))
 }
@@ -109,6 +107,14 @@ impl Wanted {
         })
     }
 
+    fn filter(&self, groups: &mut Vec<RuleGroup>) {
+        for group in groups.iter_mut() {
+            let is_meant = self.has_group(group);
+            group.rules.retain(|rule| is_meant && self.has_rule(rule));
+        }
+        groups.retain(|group| !group.rules.is_empty());
+    }
+
     fn has_group(&self, group: &RuleGroup) -> bool {
         let has = |list: &[String], name: &String| list.is_empty() || list.contains(name);
         has(&self.groups, &group.name) && has(&self.files, &group.file)
@@ -127,7 +133,7 @@ impl Wanted {
 /// All alerts that are pending or firing.
 pub(crate) async fn alerts(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let found = own_rules(&*api.rules, &params.caller, AlertList::Listed, &clusters(&params)).await?;
-    let RuleGroups { groups, warnings } = found;
+    let RuleGroups { groups, warnings, .. } = found;
     let alerts = groups.into_iter().flat_map(|group| group.rules).filter_map(|rule| match rule.kind {
         RuleKind::Alerting { alerts, .. } => alerts,
         RuleKind::Recording => None,
@@ -161,6 +167,9 @@ impl Rule {
 #[serde(rename_all = "camelCase")]
 struct GroupsPageJson<'a> {
     groups: Vec<GroupJson<'a>>,
+    /// Not among `groups`, where clients expect only what was configured, each rule with an expression.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    alarms: Vec<GroupJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     group_next_token: Option<String>,
 }

@@ -180,6 +180,8 @@ pub struct RuleGroup {
 pub struct RuleGroups {
     /// The groups, sorted by file and position within it.
     pub groups: Vec<RuleGroup>,
+    /// A group for each cluster in which built-in alarms fire, with a rule without an expression for each of them.
+    pub alarms: Vec<RuleGroup>,
     /// Warnings about parts that may be missing.
     pub warnings: Vec<String>,
 }

@@ -52,6 +52,8 @@ pub async fn own_rules(
         return source.groups(wanted, clusters).await;
     }
     let mut found = source.groups(AlertList::Listed, clusters).await?;
+    // The cause of an alarm may name any tenant's series or rules.
+    found.alarms.clear();
     for group in &mut found.groups {
         group.rules.retain_mut(|rule| keep_own(rule, caller, wanted));
         // A reason may name any series.

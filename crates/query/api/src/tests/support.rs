@@ -480,7 +480,7 @@ impl RulesSource for ThreeRules {
             vec![rule("a:down", RuleKind::Recording, &[]), rule("Down", alerting, &[("severity", "page")])];
         let second = vec![rule("b:down", RuleKind::Recording, &[("severity", "info")])];
         let groups = vec![group("first", first), group("second", second)];
-        Ok(RuleGroups { groups, warnings: Vec::new() })
+        Ok(RuleGroups { groups, ..RuleGroups::default() })
     }
 }
 

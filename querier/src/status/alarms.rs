@@ -1,0 +1,104 @@
+//! The cluster's firing alarms, for the page Alerts.
+//!
+//! A querier learns their causes from its own heartbeats, so the list needs neither a ruler nor an Alertmanager. To other
+//! clusters it travels as a group of rules without expressions, which queriers of every release pass on.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use alerts::{Alarm, AlertNotice};
+use api::AlertList;
+use model::TimestampMs;
+use parking_lot::Mutex;
+use proto::control::AlarmCause;
+use proto::rules::{Alert, Group, Rule};
+use session::{ClusterAlarms, ClusterSession};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The alarms that fire in the querier's own cluster.
+pub(crate) struct FiringAlarms {
+    session: Arc<ClusterSession>,
+    /// The URL of the cluster's web page, below which the runbooks are.
+    url: String,
+    notices: Mutex<Vec<AlertNotice>>,
+}
+
+impl FiringAlarms {
+    /// Creates an empty list. `external_url` is that of the flag, which may be empty or only a path.
+    pub(crate) fn new(session: Arc<ClusterSession>, external_url: &str) -> Self {
+        let url = if external_url.contains("://") {
+            external_url.to_owned()
+        } else {
+            format!("http://{}{external_url}", session.config().http_address)
+        };
+        Self { session, url, notices: Mutex::default() }
+    }
+
+    /// Keeps the list current until the shutdown.
+    pub(crate) async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
+        let mut alarms = ClusterAlarms::default();
+        let mut connected_at = Instant::now();
+        while shutdown.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
+            let mut causes = self.session.alarm_causes();
+            if self.session.membership().is_some() {
+                connected_at = Instant::now();
+            } else if connected_at.elapsed().as_millis() as i64 >= Alarm::OUTAGE_ALARM_DELAY_MS {
+                // No heartbeat can bring this cause.
+                let name = &self.session.config().name;
+                causes.push(AlarmCause {
+                    alarm: Alarm::ControlGroupUnavailable.name().to_owned(),
+                    text: format!("querier {name} cannot reach a majority of the ingesters"),
+                });
+            }
+            let now_ms = TimestampMs::now();
+            if let Some(mut notices) = alarms.update(&causes, &self.url, now_ms) {
+                notices.retain(|notice| notice.ends_at_ms > now_ms);
+                *self.notices.lock() = notices;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a group with a rule for each alarm; `None` if none fires, or if no alerts are wanted.
+    pub(crate) fn to_group(&self, alerts: AlertList) -> Option<Group> {
+        let notices = self.notices.lock();
+        if notices.is_empty() || alerts == AlertList::LeftOut {
+            return None;
+        }
+        Some(Group {
+            file: "built-in".to_owned(),
+            name: "alarms".to_owned(),
+            external_url: self.url.clone(),
+            rules: notices.iter().map(to_rule).collect(),
+            ..Group::default()
+        })
+    }
+}
+
+/// Returns whether a group, of any cluster, lists alarms. A configured rule always has an expression.
+pub(crate) fn lists_alarms(group: &Group) -> bool {
+    group.rules.first().is_some_and(|rule| rule.query.is_empty())
+}
+
+fn to_rule(notice: &AlertNotice) -> Rule {
+    let alert = Alert {
+        labels: notice.labels.as_bytes().to_vec().into(),
+        annotations: notice.annotations.iter().map(|(name, text)| (name.clone(), text.clone())).collect(),
+        firing: true,
+        active_at_ms: notice.starts_at_ms.0,
+        kept_since_ms: 0,
+        value: 1.0,
+    };
+    Rule {
+        alerting: true,
+        name: notice.labels.get("alertname").to_owned(),
+        health: "ok".to_owned(),
+        state: "firing".to_owned(),
+        alerts: vec![alert],
+        ..Rule::default()
+    }
+}
