@@ -1,6 +1,7 @@
-//! The `norn` binary: its allocator and its command line. The commands are in the crates `server` and `tools`.
+//! The `norn` binary: its allocator, its command line and its manual. The commands are in the crates `server` and `tools`.
 
 mod cli;
+mod manual;
 
 use std::process::ExitCode;
 
@@ -27,7 +28,7 @@ fn main() -> ExitCode {
         eprintln!("warning: cannot raise the limit of open files: {error}; set it with `ulimit -n`");
     }
     let done = match line.command {
-        CliCommand::Server(command) => server::run(&command, line.flag_values, &line.ignored),
+        CliCommand::Server(command) => server::run(&command, line.flag_values, &line.ignored, manual::MANUAL),
         CliCommand::Tool(command) => tools::run(&command),
     };
     done.map_or_else(|error| error.print(), |()| ExitCode::SUCCESS)

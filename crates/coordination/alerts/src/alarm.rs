@@ -56,11 +56,6 @@ impl Alarm {
         }
     }
 
-    /// Returns the alarm of a name.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|alarm| alarm.name() == name)
-    }
-
     fn severity(self) -> &'static str {
         match self {
             Self::SamplesDropped | Self::ClusterUnreachable | Self::BucketHeartbeatFailing => "warning",

@@ -24,6 +24,7 @@ pub mod first_contact;
 mod guard;
 mod launcher;
 mod listen;
+pub mod manual;
 mod memory;
 mod memory_account;
 mod mimir_prefix;
@@ -33,7 +34,6 @@ mod process;
 mod reload;
 mod request_pool;
 mod roles;
-mod runbooks;
 mod self_watch;
 pub mod settings;
 pub mod signals;
@@ -47,6 +47,7 @@ use cluster::MemberRole;
 
 use crate::cli::{IgnoredFlags, ServerCommand};
 use crate::fatal::FatalError;
+use crate::manual::Manual;
 
 /// Runs a command until a signal stops it. `flag_values` holds the flags and values that the API reports.
 ///
@@ -56,6 +57,7 @@ pub fn run(
     command: &ServerCommand,
     flag_values: BTreeMap<String, String>,
     ignored: &IgnoredFlags,
+    manual: Manual,
 ) -> Result<(), FatalError> {
     let (role, flags) = match command {
         ServerCommand::Cluster(flags) => {
@@ -66,7 +68,12 @@ pub fn run(
         }
         ServerCommand::Standalone(flags) => {
             flags.launcher_pid.map(launcher::die_with_parent).transpose()?;
-            return process::run(settings::standalone(flags, flag_values)?, &flags.process.logs, ignored);
+            return process::run(
+                settings::standalone(flags, flag_values)?,
+                &flags.process.logs,
+                ignored,
+                manual,
+            );
         }
         ServerCommand::Scraper(flags) => (MemberRole::Scraper, flags),
         ServerCommand::Ingester(flags) => (MemberRole::Ingester, flags),
@@ -77,5 +84,5 @@ pub fn run(
         ServerCommand::Alertmanager(flags) => (MemberRole::Alertmanager, flags),
     };
     flags.launcher_pid.map(launcher::die_with_parent).transpose()?;
-    process::run(settings::role(role, flags, flag_values)?, &flags.process.logs, ignored)
+    process::run(settings::role(role, flags, flag_values)?, &flags.process.logs, ignored, manual)
 }

@@ -34,6 +34,7 @@ use crate::clusters_port::ClustersPort;
 use crate::data_dir::DataDir;
 use crate::fatal::FatalError;
 use crate::guard::RouteGuard;
+use crate::manual::Manual;
 use crate::mimir_prefix::PrefixedPaths;
 use crate::settings::{self, ProcessMode, ProcessSettings};
 use crate::signals::StopSignals;
@@ -53,6 +54,7 @@ pub(crate) fn run(
     mut settings: ProcessSettings,
     logs: &LogFlags,
     ignored: &IgnoredFlags,
+    manual: Manual,
 ) -> Result<(), FatalError> {
     service::logs::init(logs.level.as_str(), logs.format.as_str()).map_err(FatalError::usage)?;
     settings::set_log_level(settings.config.log_level, settings.log_level);
@@ -67,10 +69,10 @@ pub(crate) fn run(
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| FatalError::failed(format!("cannot start the runtime: {error}")))?;
-    runtime.block_on(serve(settings))
+    runtime.block_on(serve(settings, manual))
 }
 
-async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
+async fn serve(mut settings: ProcessSettings, manual: Manual) -> Result<(), FatalError> {
     let began = Instant::now();
     let cannot_listen = |error: &dyn Display| FatalError::failed(format!("signals: {error}"));
     let mut signals = StopSignals::listen().map_err(|error| cannot_listen(&error))?;
@@ -118,7 +120,7 @@ async fn serve(mut settings: ProcessSettings) -> Result<(), FatalError> {
     };
     let (reloader, reload_route) = reload::prepare(&settings, std::mem::take(&mut built.reloaded), &context);
     context.spawn("configuration", reloader.run(hangups, context.shutdown()));
-    let routes = service::http::base_routes(&context).merge(reload_route).merge(crate::runbooks::routes());
+    let routes = service::http::base_routes(&context).merge(reload_route).merge(manual.routes());
     let routes = routes.merge(std::mem::take(&mut built.http));
     let router = router(routes, &guard, &settings);
     context.spawn("http server", service::http::serve(&context, http, router, site));
