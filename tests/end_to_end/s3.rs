@@ -65,7 +65,8 @@ async fn a_misspelt_bucket_is_logged_once_with_its_cause_once() {
     .await;
     let log = norn.log_text();
     assert_eq!(log.matches("cannot bootstrap the cluster").count(), 1, "{log}");
-    assert!(log.lines().all(|line| line.matches("<Code>NoSuchBucket").count() <= 1), "{log}");
+    assert!(log.lines().all(|line| line.matches("NoSuchBucket").count() <= 1), "{log}");
+    assert!(!log.contains("<Code>"), "{log}");
 }
 
 /// The sum of a metric over its labels, as the process exports it.

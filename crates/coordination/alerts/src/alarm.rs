@@ -76,7 +76,7 @@ impl Alarm {
             Self::ClusterUnreachable => "Another cluster does not answer queries.",
             Self::NoBlockPublished => "Blocks do not reach the bucket, and the disks of the ingesters fill.",
             Self::BucketHeartbeatFailing => {
-                "The cluster's heartbeat does not reach the bucket, so a recovery would take it for dead."
+                "The bucket cannot be written: no block can be published, and queries of older data may fail."
             }
             Self::DiskAlmostFull => "The disk of an ingester is almost full.",
         }

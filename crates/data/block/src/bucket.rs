@@ -28,6 +28,7 @@ use object_store::{
 };
 use tokio::sync::Notify;
 
+use crate::cause_first::CauseFirst;
 use crate::config::{S3Config, s3_builder};
 use crate::error::BlockError;
 
@@ -54,7 +55,7 @@ pub fn open_bucket(s3: &S3Config) -> std::result::Result<Arc<ObjectBucket>, Bloc
     let to_error = |error: Error| BlockError::Config {
         reason: ErrorReason::with_context(format!("bucket {:?}", s3.bucket), error),
     };
-    let store = s3_builder(s3)?.with_disable_bulk_delete(true).build().map_err(to_error)?;
+    let store = CauseFirst(s3_builder(s3)?.with_disable_bulk_delete(true).build().map_err(to_error)?);
     let store: Arc<dyn ObjectStore> = match &*s3.prefix {
         "" => Arc::new(store),
         prefix => Arc::new(PrefixStore::new(store, prefix)),

@@ -19,6 +19,7 @@ mod adopt;
 mod blocking;
 mod bucket;
 mod build;
+mod cause_first;
 mod chunks;
 mod config;
 mod describe;

@@ -51,11 +51,11 @@ impl ServerAddress {
     /// Parses a URL, `http` or `https`, with or without a path, and applies the HTTP flags.
     ///
     /// # Errors
-    /// One line that names the flag to correct.
+    /// One line that names the URL or the file to correct.
     pub fn new(url: &str, http: &HttpFlags) -> Result<Self, FatalError> {
         let client = HttpClientSettings::new(&read_http_config(http.http_config_file.as_deref())?);
         Self::with_client(url, client)
-            .map_err(|reason| FatalError::usage(format!("--url {}: {reason}", without_user(url))))
+            .map_err(|reason| FatalError::usage(format!("invalid URL {}: {reason}", without_user(url))))
     }
 
     /// Creates the address from a URL and a client.
@@ -201,7 +201,7 @@ mod tests {
         }
         assert_eq!(
             server("host:9090").expect_err("no scheme").to_string(),
-            "--url host:9090: URL scheme must be 'http' or 'https'"
+            "invalid URL host:9090: URL scheme must be 'http' or 'https'"
         );
         assert!(server("http://").is_err());
     }
@@ -209,10 +209,10 @@ mod tests {
     #[test]
     fn an_invalid_url_is_named_without_its_password() {
         for (url, named) in [
-            ("ftp://me:MARKER@host", "--url ftp://<secret>@host: "),
-            ("me:MARKER@host:9090", "--url <secret>@host:9090: "),
-            ("http://me:MARKER@host:port", "--url http://<secret>@host:port: "),
-            ("http://me:MARKER/MARKER@host", "--url http://<secret>@host: "),
+            ("ftp://me:MARKER@host", "invalid URL ftp://<secret>@host: "),
+            ("me:MARKER@host:9090", "invalid URL <secret>@host:9090: "),
+            ("http://me:MARKER@host:port", "invalid URL http://<secret>@host:port: "),
+            ("http://me:MARKER/MARKER@host", "invalid URL http://<secret>@host: "),
         ] {
             let error = server(url).expect_err(url).to_string();
             assert!(error.starts_with(named) && !error.contains("MARKER"), "{error}");

@@ -189,11 +189,14 @@ async fn start(
         let mut reported = Instant::now();
         loop {
             let waiting = ready::not_ready(plan, client).await;
-            let Some((name, reason)) = waiting.first() else {
+            let Some((name, _)) = waiting.first() else {
                 return ready::first_samples(plan, client).await;
             };
             if reported.elapsed() >= PROGRESS_INTERVAL {
-                println!("waiting for {} of {}: {name}: {reason}", waiting.len(), plan.nodes.len());
+                println!("waiting for {} of {}, such as {name}", waiting.len(), plan.nodes.len());
+                for reason in ready::list_reasons(&waiting) {
+                    println!("  {reason}");
+                }
                 reported = Instant::now();
             }
             tokio::time::sleep(ready::PAUSE).await;

@@ -1,5 +1,6 @@
 //! Polls `/-/ready`, and reads the last log line of a process that exited early.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
@@ -21,7 +22,7 @@ const SAMPLES_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of a log's end is read.
 const TEXT_BYTES_MAX: u64 = 4096;
 
-/// Returns the nodes that are not ready, with the first reason of each.
+/// Returns the nodes that are not ready, with their reasons, one in a line.
 pub(crate) async fn not_ready<'a>(
     plan: &'a ClusterPlan,
     client: &Arc<HttpClientSettings>,
@@ -34,6 +35,23 @@ pub(crate) async fn not_ready<'a>(
         }
     }
     waiting
+}
+
+/// Returns each distinct reason why nodes are not ready, with the first node that gives it.
+///
+/// Most parts only wait for another one, and the one that knows the cause may be at any node.
+pub(crate) fn list_reasons(waiting: &[(&str, String)]) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let mut lines = Vec::new();
+    for (name, reasons) in waiting {
+        for reason in reasons.lines().filter(|reason| !reason.ends_with(": starting")) {
+            // The reasons of several nodes often differ only in a port or a duration.
+            if seen.insert(reason.replace(|c: char| c.is_ascii_digit(), "")) {
+                lines.push(format!("{name}: {reason}"));
+            }
+        }
+    }
+    lines
 }
 
 /// Waits until the querier over several small clusters has samples of each, so that a first query is not empty.
@@ -73,7 +91,7 @@ async fn check_ready(
         Ok(_) => Ok(()),
         // The first line says that it is not ready, the next ones why.
         Err(refusal) if refusal.status.is_some() => {
-            bail!("{}", refusal.text.lines().nth(1).unwrap_or("no reason given"))
+            bail!("{}", refusal.text.split_once('\n').map_or("no reason given", |(_, reasons)| reasons))
         }
         Err(refusal) => bail!(refusal.text),
     }
@@ -91,4 +109,22 @@ pub(crate) fn last_line(log: &Path) -> String {
         Ok(end.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("its log is empty").to_owned())
     };
     read().unwrap_or_else(|error| format!("its log cannot be read: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_is_listed_once_wherever_it_stands() {
+        let waiting = [
+            ("ingester-0", "membership: starting".to_owned()),
+            ("ingester-1", "membership: starting\nbucket: NoSuchBucket in 2ms".to_owned()),
+            ("ingester-2", "bucket: NoSuchBucket in 13ms\ndisk: full".to_owned()),
+        ];
+        assert_eq!(
+            list_reasons(&waiting),
+            ["ingester-1: bucket: NoSuchBucket in 2ms", "ingester-2: disk: full"]
+        );
+    }
 }
