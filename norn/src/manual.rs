@@ -22,6 +22,7 @@ pub(crate) static MANUAL: Manual = include_pages![
     "data-frames.md",
     "discovery.md",
     "downsampling.md",
+    "earlier-changes.md",
     "flags.md",
     "getting-started.md",
     "glossary.md",

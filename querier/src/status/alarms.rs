@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::{Alarm, AlertNotice};
-use api::AlertList;
 use model::TimestampMs;
 use parking_lot::Mutex;
 use proto::control::AlarmCause;
@@ -63,10 +62,10 @@ impl FiringAlarms {
         Ok(())
     }
 
-    /// Returns a group with a rule for each alarm; `None` if none fires, or if no alerts are wanted.
-    pub(crate) fn to_group(&self, alerts: AlertList) -> Option<Group> {
+    /// Returns a group with a rule for each alarm; `None` if none fires.
+    pub(crate) fn to_group(&self) -> Option<Group> {
         let notices = self.notices.lock();
-        if notices.is_empty() || alerts == AlertList::LeftOut {
+        if notices.is_empty() {
             return None;
         }
         Some(Group {

@@ -153,7 +153,7 @@ impl RulesSource for AllRules {
             warnings.push(ClusterSet::INHERITED_SCOPE.to_owned());
         }
         if view.own.is_some() {
-            groups.extend(self.alarms.to_group(alerts));
+            groups.extend(self.alarms.to_group());
         }
         mark_own_groups(&mut groups, &self.clusters);
         let (others, missing) = view.rules(alerts).await?;
@@ -161,8 +161,12 @@ impl RulesSource for AllRules {
         let mut listed = RuleGroups { warnings, ..RuleGroups::default() };
         for group in groups.into_iter().chain(others) {
             let cluster = view.cluster_of(&group);
-            let list = if lists_alarms(&group) { &mut listed.alarms } else { &mut listed.groups };
-            list.push(group_from_wire(group, cluster, alerts));
+            if lists_alarms(&group) {
+                // They are few, and say nothing without their alerts.
+                listed.alarms.push(group_from_wire(group, cluster, AlertList::Listed));
+            } else {
+                listed.groups.push(group_from_wire(group, cluster, alerts));
+            }
         }
         Ok(listed)
     }
