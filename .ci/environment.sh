@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What .ci/run and .ci/long share: where outside programs and files are, how they are installed, and how stages run.
+# What .ci/run and .ci/long share: where outside programs and files are, and how they are installed.
 # CONTRIBUTING.md describes the variables; one that is already set wins.
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}
@@ -19,7 +19,6 @@ set -a
 : "${RUST_TEST_THREADS:=$(($(nproc) + 2))}"
 set +a
 
-background_stages=()
 norn=$CARGO_TARGET_DIR/debug/norn
 simulation=$CARGO_TARGET_DIR/debug/simulation
 
@@ -101,7 +100,6 @@ unpack_releases() {
     done
 }
 
-# With --package, cargo would choose other features and compile most crates again.
 build() {
     cargo test --workspace --locked --no-run --quiet
 }
@@ -111,32 +109,7 @@ use_target_dir() {
     CARGO_TARGET_DIR=$1
     [ "$(cat "$1/checkout" 2>/dev/null)" != "$PWD" ] || return 0
     cargo clean --workspace --locked --quiet
+    rm -rf "$1/results"
     mkdir -p "$1"
     echo "$PWD" >"$1/checkout"
-}
-
-run_in_turn() {
-    local stage
-    for stage; do
-        declare -F "stage_$stage" >/dev/null || { echo "no stage $stage; there are: ${stages[*]} ${background_stages[*]}" >&2; exit 2; }
-        printf '\n==== %s (after %d s)\n' "$stage" "$SECONDS"
-        ("stage_$stage")
-    done
-}
-
-# Runs the stages that are named, or all.
-run_stages() {
-    use_target_dir "$CARGO_TARGET_DIR"
-    if [ $# -gt 0 ]; then
-        run_in_turn "$@"
-        return
-    fi
-    # In a process group of its own, so that a failure here ends its compilers too.
-    set -m
-    (renice -n 19 -p "$BASHPID" >/dev/null; run_in_turn "${background_stages[@]}") >"$CARGO_TARGET_DIR/background.log" 2>&1 </dev/null &
-    background=$!
-    set +m
-    trap 'kill -- "-$background" 2>/dev/null || true; cat "$CARGO_TARGET_DIR/background.log"' EXIT
-    run_in_turn "${stages[@]}"
-    wait "$background"
 }
