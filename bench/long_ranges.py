@@ -7,7 +7,7 @@
   alerts       a subquery of 14 days over 3,000 alerts that come and go
   lagging      18 long rules, while one unrelated series is on time, and while it is late
 
-The exit status is 1 if Norn refuses a query, or answers other than Prometheus. bench/README.md has the method.
+The exit status is 1 if Norn refuses a query, or answers other than Prometheus. bench/METHODS.md has the method.
 """
 
 import argparse

@@ -14,7 +14,7 @@
   istio        Istio's dashboards                           panels
   slo          the rules that Sloth makes of its examples   rules
 
-The exit status is 1 if Norn refuses a query that Prometheus answers, or gives another answer. bench/README.md has the method.
+The exit status is 1 if Norn refuses a query that Prometheus answers, or gives another answer. bench/METHODS.md has the method.
 It needs the packages of bench/requirements.txt.
 """
 

@@ -6,7 +6,7 @@
 Each scrapes the targets, evaluates kube-prometheus's rules and answers its open dashboards, until Norn and Prometheus have
 cut a block. That takes 1.75 windows. It prints processor time and memory, in all and for each role.
 
-The exit status is 1 if a system lacks samples or its block, or if a rule or a panel failed. bench/README.md has the method.
+The exit status is 1 if a system lacks samples or its block, or if a rule or a panel failed. bench/METHODS.md has the method.
 It needs the packages of bench/requirements.txt.
 """
 

@@ -5,7 +5,7 @@
     bench/writes.py 3x3 --targets 50 --only pushed    30 pushes a second
 
 The clusters run one after the other, and every second size is compared with the one before it.
-The exit status is 1 if a push failed, or if scrapes or samples are missing. bench/README.md has the method.
+The exit status is 1 if a push failed, or if scrapes or samples are missing. bench/METHODS.md has the method.
 It needs the packages of bench/requirements.txt.
 """
 

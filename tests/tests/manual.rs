@@ -45,7 +45,14 @@ fn leads_somewhere(page: &Path, link: &str) -> bool {
 #[test]
 fn links_lead_somewhere() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let outside = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "bench/README.md"];
+    let outside = [
+        "README.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "SECURITY.md",
+        "bench/README.md",
+        "bench/METHODS.md",
+    ];
     let mut pages = outside.map(|page| root.join(page)).to_vec();
     add_pages(&root.join("docs"), &mut pages);
     let mut broken = Vec::new();
