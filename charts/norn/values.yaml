@@ -339,6 +339,7 @@ networkPolicy:
 metaMonitoring:
   # endpoint has further keys, such as scheme, tlsConfig and basicAuth where web.yml asks for them
   serviceMonitor: {enabled: false, labels: {}, interval: "", endpoint: {}}
+  # Norn serves the runbooks itself: set runbookUrl to its URL in a browser, followed by /runbooks
   prometheusRule: {enabled: false, labels: {}, runbookUrl: ""}
   dashboards: {enabled: false, labels: {grafana_dashboard: "1"}, annotations: {}}
   # A data source for Grafana's sidecar, which asks for partial results while a cluster is away; it has no credentials

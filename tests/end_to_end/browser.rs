@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::clusters::ThreeClusters;
 use crate::harness::relay::LinkQuality;
-use crate::harness::{LocalCluster, NornProcess, free_ports, now_ms, until};
+use crate::harness::{LocalCluster, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
 
 /// Runs one of the scripts; a failure has all that it said, apart from the output of other tests.
 fn run(script: &str, variables: &[(&str, String)]) {
@@ -122,7 +122,14 @@ async fn a_browser_silences_an_alert_in_the_cluster_that_pages() {
         let flags = ["--config.file=norn.yml", "--alertmanager.config-file=alertmanager.yml"];
         clusters.push((NornProcess::standalone(dir.path(), port, &flags).await, dir));
     }
-    run("tests/fleet.mjs", &[("NORN_URL", format!("http://{}", clusters[1].0.address))]);
+    let url = [("NORN_URL", format!("http://{}", clusters[1].0.address))];
+    run("tests/fleet.mjs", &url);
+    for (norn, _) in &clusters {
+        let future = (0..2000).map(|step| (now_ms() + 86_400_000 + step * 1000, 1.0)).collect();
+        let samples = [series("early", &[], future)];
+        RemoteWriter::new(&norn.address).write(&samples).await.expect_err("they are too new");
+    }
+    run("tests/alarms.mjs", &url);
 }
 
 #[tokio::test(flavor = "multi_thread")]

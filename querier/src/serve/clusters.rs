@@ -423,7 +423,7 @@ impl ClustersApi for ClustersService {
         let mut warnings = Vec::new();
         if let Some(own) = &view.own {
             (groups, warnings) = self.rulers.reported(alerts).await;
-            groups.extend(self.alarms.to_group());
+            self.alarms.add_to(&mut groups);
             label_alerts(&mut groups, &own.view.external);
             mark_own_groups(&mut groups, &self.clusters);
         }

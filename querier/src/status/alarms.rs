@@ -62,19 +62,21 @@ impl FiringAlarms {
         Ok(())
     }
 
-    /// Returns a group with a rule for each alarm; `None` if none fires.
-    pub(crate) fn to_group(&self) -> Option<Group> {
+    /// Adds a group with a rule for each alarm, if any fires, to the own cluster's groups.
+    pub(crate) fn add_to(&self, groups: &mut Vec<Group>) {
         let notices = self.notices.lock();
         if notices.is_empty() {
-            return None;
+            return;
         }
-        Some(Group {
+        // The link for silencing leads where that of other alerts does. Often only rulers are given the public URL.
+        let external_url = groups.first().map_or(&self.url, |group| &group.external_url).clone();
+        groups.push(Group {
             file: "built-in".to_owned(),
             name: "alarms".to_owned(),
-            external_url: self.url.clone(),
+            external_url,
             rules: notices.iter().map(to_rule).collect(),
             ..Group::default()
-        })
+        });
     }
 }
 

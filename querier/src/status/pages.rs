@@ -153,7 +153,7 @@ impl RulesSource for AllRules {
             warnings.push(ClusterSet::INHERITED_SCOPE.to_owned());
         }
         if view.own.is_some() {
-            groups.extend(self.alarms.to_group());
+            self.alarms.add_to(&mut groups);
         }
         mark_own_groups(&mut groups, &self.clusters);
         let (others, missing) = view.rules(alerts).await?;

@@ -1,1 +1,0 @@
-import{dt as e,st as t}from"./index-CgDqwf6u.js";import{t as n}from"./InputBase-CY0bKWUj.js";import{M as r}from"./api-CGBD_ybK.js";var i=r(),a=t(t=>{let r=e([`Input`,`InputWrapper`,`TextInput`],null,t);return(0,i.jsx)(n,{component:`input`,...r,__staticSelector:`TextInput`})});a.classes=n.classes,a.displayName=`@mantine/core/TextInput`;export{a as t};
