@@ -81,6 +81,7 @@ pub(crate) fn collect(
     tenants: Option<&Tenants>,
 ) -> (AppendData, ScrapeCounts, Result<(), ScraperError>) {
     known.series.begin();
+    known.families.repeat_if_due(time_ms);
     known.families.begin();
     let mut reading = BodyReader::new(target, time_ms, known);
     let result = response.and_then(|response| read(response, target, &mut reading));

@@ -5,7 +5,7 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use hashbrown::DefaultHashBuilder;
-use model::{MetricMetadata, MetricType};
+use model::{MetricMetadata, MetricType, TimestampMs};
 use scrape::ExpositionEntry;
 
 /// Maximum number of families with remembered metadata; beyond that, all are dropped and sent again.
@@ -22,6 +22,8 @@ pub(crate) struct FamilyMetadata {
     /// Number of metadata lines in the current scrape so far.
     at: usize,
     hasher: DefaultHashBuilder,
+    /// The last scrape that sent everything.
+    repeated_ms: TimestampMs,
 }
 
 /// The metadata of all families of a target. Clones share it until it changes.
@@ -59,6 +61,14 @@ impl KnownFamilies {
 }
 
 impl FamilyMetadata {
+    /// Has the next scrape send all its metadata if that is due, since shards let it expire. Families that the target no longer has go.
+    pub(crate) fn repeat_if_due(&mut self, time_ms: TimestampMs) {
+        if (time_ms - self.repeated_ms).abs() >= batch::METADATA_REPEAT_MS {
+            self.forget();
+            self.repeated_ms = time_ms;
+        }
+    }
+
     /// Starts a scrape.
     pub(crate) fn begin(&mut self) {
         self.at = 0;
@@ -172,5 +182,16 @@ mod tests {
         assert_eq!(shown.select("a")[0].unit, "s");
         assert_eq!(families.all().select("a")[0].unit, "m");
         assert!(shown.select("b").is_empty());
+    }
+
+    #[test]
+    fn unchanged_metadata_is_repeated_before_it_expires() {
+        let mut families = FamilyMetadata::default();
+        for (hour, sent) in [(100, 1), (103, 0), (104, 1), (105, 0), (50, 1)] {
+            families.repeat_if_due(TimestampMs(hour * 3_600_000));
+            families.begin();
+            families.note(&ExpositionEntry::Unit { family: "a", unit: "s" });
+            assert_eq!(families.take_changed().len(), sent, "at hour {hour}");
+        }
     }
 }

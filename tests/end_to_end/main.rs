@@ -37,6 +37,7 @@ mod differential;
 mod discovery;
 mod doctor;
 mod downsampling;
+mod empty_windows;
 mod exemplars;
 mod failover;
 mod first_contact;

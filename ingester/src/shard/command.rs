@@ -32,6 +32,7 @@ const KIND_LATE_WINDOW: u8 = 8;
 const KIND_LATE_HEAD: u8 = 9;
 const KIND_STRICT_RULES: u8 = 10;
 const KIND_REMOVE_DELETED: u8 = 11;
+const KIND_REMOVE_METADATA: u8 = 12;
 
 /// Version, kind and end of a drop; what it keeps may follow.
 const DROP_BYTES: usize = 10;
@@ -105,6 +106,13 @@ pub(crate) enum ShardCommand {
     RemoveDeleted {
         /// The leader's clock, ms.
         stamp_ms: TimestampMs,
+    },
+    /// Removes metadata that no writer has repeated.
+    RemoveMetadata {
+        /// The leader's clock, ms.
+        stamp_ms: TimestampMs,
+        /// From [`head::Head::find_unsent_metadata`].
+        fingerprints: Vec<u64>,
     },
     /// Has every replica compute a digest of the head as it is here, so that they can be compared.
     Digest {
@@ -185,6 +193,10 @@ impl ShardCommand {
             Self::RemoveDeleted { stamp_ms } => {
                 put_kind_and_time(&mut out, KIND_REMOVE_DELETED, stamp_ms.0);
             }
+            Self::RemoveMetadata { stamp_ms, fingerprints } => {
+                put_kind_and_time(&mut out, KIND_REMOVE_METADATA, stamp_ms.0);
+                fingerprints.iter().for_each(|fingerprint| out.put_u64_le(*fingerprint));
+            }
             Self::Digest { stamp_ms } => {
                 put_kind_and_time(&mut out, KIND_DIGEST, stamp_ms.0);
             }
@@ -251,6 +263,9 @@ impl ShardCommand {
         if bytes.get(1) == Some(&KIND_REMOVE_DELETED) {
             check(ClusterLevel::DELETED_SERIES_REMOVAL, "a removal of deleted series")?;
         }
+        if bytes.get(1) == Some(&KIND_REMOVE_METADATA) {
+            check(ClusterLevel::METADATA_EXPIRY, "a removal of metadata")?;
+        }
         if bytes.get(1) == Some(&KIND_DROP) && bytes.len() > DROP_BYTES {
             check(ClusterLevel::KEPT_SAMPLES, "a drop that keeps samples")?;
         }
@@ -306,6 +321,11 @@ impl ShardCommand {
             }
             KIND_DIGEST if input.is_empty() => Some(Self::Digest { stamp_ms: time_ms }),
             KIND_REMOVE_DELETED if input.is_empty() => Some(Self::RemoveDeleted { stamp_ms: time_ms }),
+            KIND_REMOVE_METADATA => {
+                let (numbers, rest) = input.as_chunks();
+                let fingerprints = numbers.iter().copied().map(u64::from_le_bytes).collect();
+                rest.is_empty().then_some(Self::RemoveMetadata { stamp_ms: time_ms, fingerprints })
+            }
             KIND_DELETE => Some(Self::Delete { stamp_ms: time_ms, order: input }),
             KIND_LIMIT => {
                 let limits = ShardLimits::decode(&input).ok()?;

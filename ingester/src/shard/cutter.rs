@@ -10,6 +10,8 @@
 //! If the next window is over too, as in a backfill, it does not wait for that grace period. A `Drop` that keeps every sample
 //! unfreezes the published window, and a later one drops all windows whose grace period has passed.
 //!
+//! Windows without samples get no block: a cut passes over them, and its block begins after them.
+//!
 //! A leader that dies between two steps leaves nothing to clean: the next one finds the same frozen window, builds the same
 //! samples under the same name, and continues. A step that fails is logged and tried again after a pause.
 
@@ -23,7 +25,7 @@ use std::time::Duration;
 use alerts::Alarm;
 use block::BlockError;
 use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
-use model::{BlockId, BlockRange, ShardId, TimestampMs};
+use model::{BlockId, BlockRange, ShardId, TimeRange, TimestampMs};
 use object_store::ObjectStore;
 use service::Backoff;
 use session::ClusterSession;
@@ -53,6 +55,10 @@ const ALARM_DELAY_MIN: Duration = Duration::from_secs(30);
 const ALLOWANCE_PART: i64 = 4;
 /// Deleted series are removed once they take this share of a head. Apply goes through all series for it.
 const DELETED_PERCENT_MIN: u64 = 1;
+/// A gap is searched for new samples this often in the time of a window. Each search may decode a chunk of every series.
+const GAP_SEARCHES: u64 = 24;
+/// The most metadata that one entry removes, which keeps it far below the usual size of entries.
+const REMOVED_METADATA_MAX: usize = 50_000;
 
 /// The cutter of one shard.
 #[derive(Clone)]
@@ -103,6 +109,20 @@ struct CutterProgress {
     /// The end of the last window that this replica published; its copy of the catalogue may not have that yet.
     published_until_ms: TimestampMs,
     pending_drop: Option<PendingDrop>,
+    gap: Option<KnownGap>,
+}
+
+/// A time without samples at the start of the head.
+struct KnownGap {
+    range: BlockRange,
+    next_search: Instant,
+}
+
+/// A cut that is due.
+struct DueCut {
+    end_ms: TimestampMs,
+    /// Why it does not wait for the window's end.
+    early_cause: Option<&'static str>,
 }
 
 /// Published samples that stay in the head for queries with an older catalogue.
@@ -129,6 +149,7 @@ impl WindowCutter {
             quiet: QuietPeriod::begin(0),
             published_until_ms: TimestampMs::MIN,
             pending_drop: None,
+            gap: None,
         };
         let mut backoff = RETRY_BACKOFF;
         let mut check = self.session.alarm_check(Alarm::NoBlockPublished, self.alarm_delay());
@@ -209,7 +230,7 @@ impl WindowCutter {
             let keep_from_ms = self.keep_from_ms(end_ms);
             self.replica.group.propose(ShardCommand::Drop { end_ms, keep_from_ms }.encode()).await?;
             progress.pending_drop = None;
-            return Ok(());
+            return self.expire_metadata().await;
         }
         if let Some(window) = frozen {
             return self.finish(window, progress).await;
@@ -221,7 +242,27 @@ impl WindowCutter {
             progress.schedule_drop(end_ms, self.publish_grace);
         }
         self.maybe_remove_deleted().await?;
-        self.maybe_cut(&mut progress.quiet).await
+        self.maybe_cut(progress).await
+    }
+
+    /// Proposes the removal of the metadata that no writer has sent for its lifetime.
+    async fn expire_metadata(&self) -> Result<(), StepError> {
+        if self.session.state().level < ClusterLevel::METADATA_EXPIRY {
+            return Ok(());
+        }
+        let stamp_ms = self.replica.group.now_ms().await?;
+        let mut fingerprints =
+            self.replica.head().find_unsent_metadata(stamp_ms.saturating_sub(batch::METADATA_LIFETIME_MS));
+        fingerprints.truncate(REMOVED_METADATA_MAX);
+        let entries = fingerprints.len();
+        if entries > 0 {
+            self.replica
+                .group
+                .propose(ShardCommand::RemoveMetadata { stamp_ms, fingerprints }.encode())
+                .await?;
+            info!(shard = %self.replica.shard, entries, "removed metadata that nobody sends any more");
+        }
+        Ok(())
     }
 
     /// Proposes the removal of deleted series when memory is short. Otherwise they leave with their window.
@@ -242,34 +283,75 @@ impl WindowCutter {
     }
 
     /// Proposes the cut of the oldest window when it is over, or when memory or disk space is short.
-    async fn maybe_cut(&self, quiet: &mut QuietPeriod) -> Result<(), StepError> {
+    async fn maybe_cut(
+        &self,
+        CutterProgress { quiet, gap, .. }: &mut CutterProgress,
+    ) -> Result<(), StepError> {
         let stats = self.replica.head().stats();
         if stats.samples != quiet.samples {
             *quiet = QuietPeriod::begin(stats.samples);
         }
         quiet.full_disks.record(self.are_disks_full());
-        let Some(first_ms) = stats.min_ms else { return Ok(()) };
+        let Some(bound_ms) = stats.min_ms else { return Ok(()) };
         let Some(last_ms) = stats.max_ms else { return Ok(()) };
-        let quiet_ms = quiet.since.elapsed().as_millis() as i64;
         let now_ms = self.replica.group.now_ms().await?;
+        gap.take_if(|gap| gap.range.start != bound_ms || gap.next_search <= Instant::now());
+        let known_ms = gap.as_ref().map_or(bound_ms, |gap| gap.range.end);
+        let mut cut = self.plan_cut(known_ms, last_ms, now_ms, quiet);
+        // A known gap only saves searches. Samples may have arrived in it, so no cut relies on it.
+        if cut.is_some() && self.session.state().level >= ClusterLevel::SKIPPED_WINDOWS {
+            let first_ms = self.skip_empty_windows(TimeRange::new(bound_ms, last_ms)).await;
+            let pause = Duration::from_millis(self.settings.block_duration_ms as u64 / GAP_SEARCHES);
+            *gap = Some(KnownGap {
+                range: BlockRange { start: bound_ms, end: first_ms },
+                next_search: Instant::now() + pause,
+            });
+            if first_ms != known_ms {
+                cut = self.plan_cut(first_ms, last_ms, now_ms, quiet);
+            }
+        }
+        let Some(DueCut { end_ms, early_cause }) = cut else { return Ok(()) };
+        match early_cause {
+            Some(cause) => {
+                warn!(shard = %self.replica.shard, end_ms = end_ms.0, "{cause}; cutting a window early")
+            }
+            None => info!(shard = %self.replica.shard, end_ms = end_ms.0, "cutting a window"),
+        }
+        self.replica.group.propose(ShardCommand::Cut { end_ms, stamp_ms: now_ms }.encode()).await?;
+        self.metrics.early_cuts.inc_by(u64::from(early_cause.is_some()));
+        Ok(())
+    }
+
+    /// Returns the cut of the window of `first_ms`, if that is due.
+    fn plan_cut(
+        &self,
+        first_ms: TimestampMs,
+        last_ms: TimestampMs,
+        now_ms: TimestampMs,
+        quiet: &QuietPeriod,
+    ) -> Option<DueCut> {
+        let quiet_ms = quiet.since.elapsed().as_millis() as i64;
         let duration_ms = self.settings.block_duration_ms;
         if let Some(end_ms) =
             window_over(duration_ms, self.allowance_ms(), first_ms, last_ms, now_ms, quiet_ms)
         {
-            info!(shard = %self.replica.shard, end_ms = end_ms.0, "cutting a window");
-            self.replica.group.propose(ShardCommand::Cut { end_ms, stamp_ms: now_ms }.encode()).await?;
-            return Ok(());
+            return Some(DueCut { end_ms, early_cause: None });
         }
         let reached_ms = now_ms.min(last_ms.saturating_add(quiet_ms));
         let cut = self.describe_early_cut(first_ms, last_ms, reached_ms, quiet);
-        let Some((ended_ms, end_ms)) = cut.plan() else { return Ok(()) };
-        if self.replica.head().ended_percent(ended_ms) >= FREED_PERCENT_MIN {
-            let cause = if cut.is_stalled_by_disk { "disks are full" } else { "heads are short of memory" };
-            warn!(shard = %self.replica.shard, end_ms = end_ms.0, "{cause}; cutting a window early");
-            self.replica.group.propose(ShardCommand::Cut { end_ms, stamp_ms: now_ms }.encode()).await?;
-            self.metrics.early_cuts.inc();
-        }
-        Ok(())
+        let (ended_ms, end_ms) = cut.plan()?;
+        let cause = if cut.is_stalled_by_disk { "disks are full" } else { "heads are short of memory" };
+        let frees_enough = self.replica.head().ended_percent(ended_ms) >= FREED_PERCENT_MIN;
+        frees_enough.then_some(DueCut { end_ms, early_cause: Some(cause) })
+    }
+
+    /// Returns the start of a range without the empty windows with which it begins.
+    async fn skip_empty_windows(&self, range: TimeRange) -> TimestampMs {
+        let head = self.replica.head();
+        let duration_ms = self.settings.block_duration_ms;
+        let first = service::blocking(move || head.find_first_window(range, duration_ms)).await;
+        let first = first.expect("reading a head does not panic and is not cancelled");
+        first.map_or(range.start, |window| window.start.max(range.start))
     }
 
     /// Gathers what a cut before the window's end depends on.
@@ -297,11 +379,13 @@ impl WindowCutter {
     }
 
     /// Brings a frozen window into the catalogue, and unfreezes it if the next one is waiting.
-    async fn finish(&self, window: SealedWindow, progress: &mut CutterProgress) -> Result<(), StepError> {
+    async fn finish(&self, mut window: SealedWindow, progress: &mut CutterProgress) -> Result<(), StepError> {
         let shard = self.replica.shard;
         let end_ms = window.range.end;
         let listed_until_ms = self.session.state().catalogue.published_until_ms(shard);
         if listed_until_ms.max(progress.published_until_ms) < end_ms {
+            // The range is frozen, so every leader finds the same start.
+            window.range.start = self.skip_empty_windows(window.range.closed()).await;
             let id = block_id(&self.settings.uuid, shard, window, end_ms);
             self.publish(self.replica.head(), id, window, |meta| ControlCommand::PublishBlock { meta })
                 .await?;

@@ -313,13 +313,16 @@ impl StateMachine for ShardMachine {
             ShardCommand::Delete { order, .. } => {
                 let frozen_until_ms = self.sealed.map(|sealed| sealed.range.end);
                 let position = TakenDelete { index, frozen_until_ms };
-                let heads = self.heads();
-                let response = self.deletes.apply(&heads, &order, position);
+                let response = self.deletes.apply(&self.heads(), &order, position);
                 self.shared.changes.deleted(&order);
                 response
             }
             ShardCommand::RemoveDeleted { .. } => {
                 self.shared.head.load().remove_deleted();
+                Bytes::new()
+            }
+            ShardCommand::RemoveMetadata { fingerprints, .. } => {
+                self.shared.head.load().remove_metadata(&fingerprints);
                 Bytes::new()
             }
             ShardCommand::Limit { limits, .. } => {

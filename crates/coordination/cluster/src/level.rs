@@ -116,6 +116,10 @@ impl ClusterLevel {
     pub const SERIES_FRAMES: Self = Self(6);
     /// Since this level a shard's log can remove the series whose samples are all deleted.
     pub const DELETED_SERIES_REMOVAL: Self = Self(6);
+    /// Since this level a cut passes over windows without samples, and its block begins after them.
+    pub const SKIPPED_WINDOWS: Self = Self(7);
+    /// Since this level writers repeat metadata, and a shard's log removes what none repeats.
+    pub const METADATA_EXPIRY: Self = Self(7);
     /// Since this level the alert state says up to which slot the recording rules of a group are stored.
     pub const RECORDING_PROGRESS: Self = Self(6);
     /// Since this level rules with many alerts leave a part of the alert state to the others.

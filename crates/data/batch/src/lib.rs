@@ -34,3 +34,8 @@ pub use outcome::{BatchOutcome, ExistingSample, RefusalKind};
 pub use packed::{BaseSamples, PACKED_BYTES, pack, pack_all, pack_entry, unpack, unpack_all, unpack_entry};
 pub use reader::{AppendBatch, BATCH_BYTES_MAX, BatchExemplar, BatchSample, SeriesSlot, WideSample};
 pub use screened::ScreenedBatch;
+
+/// How often writers send metadata again that has not changed. Each repetition takes room in the log.
+pub const METADATA_REPEAT_MS: i64 = 4 * 3_600_000;
+/// How long metadata is kept after it was last sent.
+pub const METADATA_LIFETIME_MS: i64 = 3 * METADATA_REPEAT_MS;

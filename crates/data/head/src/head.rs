@@ -119,7 +119,7 @@ impl Head {
     ) -> BatchOutcome {
         let mut state = self.state.write();
         state.schedule = schedule;
-        let (mut outcome, refusals) = state.declare_all(batch);
+        let (mut outcome, refusals) = state.declare_all(stamp_ms, batch);
         let mut position = 0;
         let mut wide = batch.wide().iter().peekable();
         for slice in batch.samples().chunks(APPLY_SLICE_SAMPLES) {

@@ -3,14 +3,20 @@
 //! Targets may disagree, so a family may have several entries; the oldest makes room for new ones. Families beyond the limit
 //! and texts that are too long are ignored: metadata is a help to people, and no sample depends on it.
 //!
+//! Each replica notes when an entry was last sent. Snapshots lack those times, so apply never reads them: the leader names the entries
+//! that have expired in its log.
+//!
 //! A family that is marked with an owner ([`batch::owners`]) is a family of its own, so no tenant replaces the entries of another.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use batch::owners::{OWNER_SEPARATOR, split_family};
-use model::MetricMetadata;
+use model::{MetricMetadata, TimestampMs};
+
+use crate::Head;
 
 /// Maximum number of families that are remembered.
 const FAMILIES_MAX: usize = 65_536;
@@ -30,6 +36,41 @@ pub(crate) struct MetadataTable {
     families: BTreeMap<Box<str>, Vec<MetricMetadata>>,
     families_by_owner: BTreeMap<Box<str>, usize>,
     size_bytes: usize,
+    /// When each entry was last sent, by its fingerprint. Those from a snapshot are absent until they are sent again.
+    sent_ms: BTreeMap<u64, TimestampMs>,
+}
+
+impl Head {
+    /// Returns the fingerprints of the metadata that is known not to have been sent since a time. Replicas may differ in that.
+    pub fn find_unsent_metadata(&self, since_ms: TimestampMs) -> Vec<u64> {
+        let state = self.state.read();
+        let table = Arc::clone(&state.metadata);
+        let Some(first_stamp_ms) = state.first_stamp_ms else { return Vec::new() };
+        drop(state);
+        let fingerprints = table.iter().map(compute_fingerprint);
+        fingerprints.filter(|entry| *table.sent_ms.get(entry).unwrap_or(&first_stamp_ms) < since_ms).collect()
+    }
+
+    /// Removes the metadata with these fingerprints. Deterministic.
+    pub fn remove_metadata(&self, fingerprints: &[u64]) {
+        let removed: HashSet<u64> = fingerprints.iter().copied().collect();
+        let mut state = self.state.write();
+        let mut table = MetadataTable::default();
+        for entry in state.metadata.iter() {
+            let fingerprint = compute_fingerprint(entry);
+            if !removed.contains(&fingerprint) {
+                table.insert(entry);
+                table.sent_ms.extend(state.metadata.sent_ms.get_key_value(&fingerprint));
+            }
+        }
+        state.metadata = Arc::new(table);
+    }
+}
+
+/// Names an entry in the log, as `docs/formats/shard-log.md` specifies.
+fn compute_fingerprint(entry: &MetricMetadata) -> u64 {
+    let texts = [entry.family.as_str(), entry.metric_type.as_str(), &entry.help, &entry.unit];
+    xxhash_rust::xxh3::xxh3_64(&texts.map(str::as_bytes).join(&0xff))
 }
 
 /// Returns roughly how much memory an entry takes; the name of its family is also a key.
@@ -39,7 +80,7 @@ fn held_bytes(entry: &MetricMetadata) -> usize {
 
 impl MetadataTable {
     /// Returns whether an entry changes nothing: it is known, too long, or one family too many.
-    pub(crate) fn ignores(&self, metadata: &MetricMetadata) -> bool {
+    fn ignores(&self, metadata: &MetricMetadata) -> bool {
         let entry_bytes = metadata.family.len() + metadata.help.len() + metadata.unit.len();
         let of_owner = split_family(&metadata.family).1.and_then(|owner| self.families_by_owner.get(owner));
         let is_full =
@@ -57,10 +98,19 @@ impl MetadataTable {
             *self.families_by_owner.entry(owner.into()).or_default() += 1;
         }
         if entries.len() >= FAMILY_ENTRIES_MAX {
-            self.size_bytes -= held_bytes(&entries.remove(0));
+            let oldest = entries.remove(0);
+            self.size_bytes -= held_bytes(&oldest);
+            self.sent_ms.remove(&compute_fingerprint(&oldest));
         }
         entries.push(metadata.clone());
         self.size_bytes += held_bytes(metadata);
+    }
+
+    /// Notes that a writer has sent an entry, if the table has it.
+    pub(crate) fn note_sent(&mut self, metadata: &MetricMetadata, stamp_ms: TimestampMs) {
+        if self.families.get(&*metadata.family).is_some_and(|entries| entries.contains(metadata)) {
+            self.sent_ms.insert(compute_fingerprint(metadata), stamp_ms);
+        }
     }
 
     /// Returns whether it would take at most `bytes_max` with one more entry.
@@ -79,7 +129,9 @@ impl MetadataTable {
             if self.size_bytes <= bytes_max {
                 break;
             }
-            self.families.remove(&family);
+            for entry in self.families.remove(&family).unwrap_or_default() {
+                self.sent_ms.remove(&compute_fingerprint(&entry));
+            }
             self.size_bytes -= bytes;
             if let Some(count) =
                 split_family(&family).1.and_then(|owner| self.families_by_owner.get_mut(owner))

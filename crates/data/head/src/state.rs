@@ -45,6 +45,8 @@ pub(crate) struct HeadState {
     pub(crate) index: HeadIndex,
     /// Shared with freezes, as the deleted ranges are: copied when it changes during a freeze.
     pub(crate) metadata: Arc<MetadataTable>,
+    /// The stamp of the first batch since this head was created or restored. Apply does not read it.
+    pub(crate) first_stamp_ms: Option<TimestampMs>,
     pub(crate) exemplars: ExemplarStore,
     /// Series by the hash of their label set.
     by_hash: HashTable<u32>,
@@ -84,6 +86,7 @@ impl HeadState {
             slots: SeriesSlots::default(),
             index: HeadIndex::default(),
             metadata: Arc::default(),
+            first_stamp_ms: None,
             exemplars: ExemplarStore::new(config.exemplars_max),
             by_hash: HashTable::new(),
             sealed_until_ms: TimestampMs::MIN,
@@ -102,12 +105,18 @@ impl HeadState {
     }
 
     /// Adds a batch's declared series and its metadata. Also returns why some series were not added.
-    pub(crate) fn declare_all(&mut self, batch: &AppendBatch) -> (BatchOutcome, SeriesRefusals) {
+    pub(crate) fn declare_all(
+        &mut self,
+        stamp_ms: TimestampMs,
+        batch: &AppendBatch,
+    ) -> (BatchOutcome, SeriesRefusals) {
+        self.first_stamp_ms.get_or_insert(stamp_ms);
         for metadata in batch.metadata() {
-            let has_room = !self.limits.is_full || self.metadata.has_room(metadata, FULL_METADATA_BYTES_MAX);
-            if has_room && !self.metadata.ignores(metadata) {
-                Arc::make_mut(&mut self.metadata).insert(metadata);
+            let table = Arc::make_mut(&mut self.metadata);
+            if !self.limits.is_full || table.has_room(metadata, FULL_METADATA_BYTES_MAX) {
+                table.insert(metadata);
             }
+            table.note_sent(metadata, stamp_ms);
         }
         let mut refusals = SeriesRefusals::default();
         let declared_refs = Vec::with_capacity(batch.declared().len());

@@ -3,7 +3,7 @@
 //! The chunks of a slice of series are copied under the lock at a time and freed once they are read, so that a
 //! window is never held a second time, neither encoded nor decoded.
 
-use model::{BlockRange, SeriesRef, TimeRange, TimeRanges};
+use model::{BlockRange, SeriesRef, TimeRange, TimeRanges, TimestampMs};
 use parking_lot::RwLockReadGuard;
 
 use crate::label_table::LabelTable;
@@ -41,6 +41,31 @@ impl Head {
             state.index.all().iter().filter_map(|slot| state.slots.series_ref(slot)).collect();
         let slice = Vec::new().into_iter();
         WindowSeries { head: self, range: range.closed(), refs: refs.into_iter(), slice, slices: 0 }
+    }
+
+    /// Returns the first aligned window that has a sample within a range, deleted ones included. [`crate::HeadStats::min_ms`] may lie
+    /// any number of windows earlier, since a chunk can span a gap. After a gap, this decodes a chunk of each series that spans it.
+    pub fn find_first_window(&self, range: TimeRange, duration_ms: i64) -> Option<BlockRange> {
+        let mut state = self.state.read();
+        let slots = state.index.all().clone();
+        let mut first = None;
+        let mut open = range;
+        for (at, slot) in slots.iter().enumerate() {
+            if at.is_multiple_of(COPY_STEP_SERIES) {
+                RwLockReadGuard::bump(&mut state);
+            }
+            let samples = state.slots.series_ref(slot).and_then(|series| state.read_series(series, open));
+            let first_ms: Option<TimestampMs> =
+                samples.and_then(|samples| samples.timestamps.first().copied());
+            let Some(first_ms) = first_ms else { continue };
+            let window = BlockRange::window_of(first_ms, duration_ms);
+            first = Some(window);
+            if window.start <= range.start {
+                break;
+            }
+            open.end = window.start - 1;
+        }
+        first
     }
 }
 

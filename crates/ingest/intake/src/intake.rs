@@ -371,9 +371,11 @@ impl StoredMetadata {
     /// Removes metadata that is already stored; returns the fingerprints of the rest, to be remembered once it is stored.
     fn keep_new(&self, metadata: &mut Vec<MetricMetadata>) -> Vec<u64> {
         let mut new = Vec::new();
+        // Shards let metadata expire, so it counts as new once in each period.
+        let period = TimestampMs::now().0 / batch::METADATA_REPEAT_MS;
         let known = self.known.lock();
         metadata.retain(|entry| {
-            let fingerprint = self.hasher.hash_one(entry);
+            let fingerprint = self.hasher.hash_one((entry, period));
             let is_new = !known.contains(&fingerprint);
             new.extend(is_new.then_some(fingerprint));
             is_new

@@ -1,11 +1,12 @@
 //! A receiver: its queue, and the worker that sends it. Both outlive changes of its configuration.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use config::RemoteWriteMessage;
-use model::MetricMetadata;
+use model::{MetricMetadata, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use selection::ExternalLabels;
 use service::Backoff;
@@ -30,6 +31,8 @@ pub(super) struct RemoteReceiver {
     queue: Mutex<SendQueue>,
     inflow: Mutex<QueueInflow>,
     families: Mutex<MetadataByFamily>,
+    /// When a scrape last gave each family. Locked after `families`.
+    noted_ms: Mutex<HashMap<String, TimestampMs>>,
     /// Metadata to send separately, since 1.0 cannot attach it to samples.
     metadata: Mutex<Vec<MetricMetadata>>,
     wake: Notify,
@@ -43,6 +46,7 @@ impl RemoteReceiver {
             endpoint: RwLock::new(endpoint),
             inflow: Mutex::new(QueueInflow::new(Instant::now())),
             families: Mutex::default(),
+            noted_ms: Mutex::default(),
             metadata: Mutex::default(),
             wake: Notify::new(),
         }
@@ -92,9 +96,13 @@ impl RemoteReceiver {
     fn note_families(&self, changed: &[MetricMetadata]) {
         let is_separate = self.sends_metadata_separately();
         let mut families = self.families.lock();
-        if families.len() + changed.len() > FAMILIES_MAX {
+        let mut noted_ms = self.noted_ms.lock();
+        if noted_ms.len() + changed.len() > FAMILIES_MAX {
             families.clear();
+            noted_ms.clear();
         }
+        let now_ms = TimestampMs::now();
+        noted_ms.extend(changed.iter().map(|entry| (entry.family.clone(), now_ms)));
         families.extend(changed.iter().map(|entry| (entry.family.clone(), entry.clone())));
         let mut waiting = self.metadata.lock();
         if is_separate && waiting.len() < FAMILIES_MAX {
@@ -109,8 +117,13 @@ impl RemoteReceiver {
     /// Queues all known metadata for sending, if the protocol version does not attach it to samples.
     fn repeat_metadata(&self) {
         if self.sends_metadata_separately() {
-            let known = self.families.lock().values().cloned().collect();
-            *self.metadata.lock() = known;
+            // A family that no target has any more must expire at the receiver.
+            let since_ms = TimestampMs::now() - batch::METADATA_LIFETIME_MS;
+            let mut families = self.families.lock();
+            let mut noted_ms = self.noted_ms.lock();
+            noted_ms.retain(|_, at_ms| *at_ms >= since_ms);
+            families.retain(|family, _| noted_ms.contains_key(family));
+            *self.metadata.lock() = families.values().cloned().collect();
         }
     }
 

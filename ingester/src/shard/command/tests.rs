@@ -123,3 +123,14 @@ fn appends_are_compressed_where_all_members_can_read_that() {
     bomb[10..14].copy_from_slice(&u32::MAX.to_le_bytes());
     assert_eq!(decode(&bomb), None, "a length beyond the limit");
 }
+
+#[test]
+fn a_removal_of_metadata_has_fixed_bytes_and_needs_its_level() {
+    let removal = ShardCommand::RemoveMetadata { stamp_ms: TimestampMs(5), fingerprints: vec![258] };
+    let golden = [1, 12, 5, 0, 0, 0, 0, 0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0];
+    assert_eq!(removal.encode().as_ref(), golden);
+    assert_eq!(decode(&golden), Some(removal));
+    assert_eq!(decode(&golden[..17]), None);
+    let refusal = ShardCommand::decode(&golden, ClusterLevel(6)).expect_err("too new").to_string();
+    assert!(refusal.ends_with("start norn 0.6.0 or newer"), "{refusal}");
+}

@@ -273,3 +273,45 @@ fn a_reservation_adds_series_within_the_limits_and_stores_no_sample() {
     assert_eq!(append_of_team(&mut log, "a", "job_0"), None);
     assert_eq!(append_of_team(&mut log, "a", "job_1"), Some(batch::RefusalKind::OverLabelLimit));
 }
+
+#[test]
+fn metadata_that_nobody_repeats_is_removed_alike_on_a_restored_replica() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [mut leader, mut restored] = [(); 2].map(|()| {
+        let external = ExternalLabels::default();
+        TestLog(
+            ShardMachine::new(HeadConfig::LATE, ClusterLevel::NEWEST, 1000, dir.path().to_owned(), external)
+                .0,
+            0,
+        )
+    });
+    let entry =
+        |help: &str| model::MetricMetadata { family: "up".into(), help: help.into(), ..Default::default() };
+    let send = |log: &mut TestLog, help, stamp_ms| {
+        let mut builder = BatchBuilder::new();
+        builder.push_metadata(&entry(help));
+        log.apply(&ShardCommand::Append {
+            stamp_ms: TimestampMs(stamp_ms),
+            batches: vec![builder.finish()],
+            newest: ShardId(1),
+        });
+    };
+    let unsent =
+        |log: &TestLog, since_ms| log.0.shared.head.load().find_unsent_metadata(TimestampMs(since_ms));
+    send(&mut leader, "old", 10);
+    send(&mut leader, "new", 10);
+    restored.0.restore(&mut snapshot(&mut leader.0).as_slice(), &NoFiles).expect("as written");
+    send(&mut leader, "new", 30);
+    send(&mut restored, "new", 30);
+    assert!(unsent(&restored, 20).is_empty(), "it does not know what was sent before its snapshot");
+    let fingerprints = unsent(&leader, 20);
+    assert_eq!(fingerprints, [xxhash_rust::xxh3::xxh3_64(b"up\xffunknown\xffold\xff")]);
+    send(&mut restored, "new", 50);
+    assert_eq!(unsent(&restored, 40), fingerprints);
+    let removal = ShardCommand::RemoveMetadata { stamp_ms: TimestampMs(50), fingerprints };
+    for log in [&mut leader, &mut restored] {
+        log.apply(&removal);
+        assert_eq!(log.0.shared.head.load().metadata(None), [entry("new")]);
+        assert!(unsent(log, 20).is_empty());
+    }
+}
