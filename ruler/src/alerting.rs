@@ -10,6 +10,7 @@
 
 mod former_copies;
 mod moved;
+mod namesakes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -27,6 +28,8 @@ use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
 
 pub(crate) use self::moved::FormerRules;
+pub(crate) use self::namesakes::match_stored_ids;
+use self::namesakes::{KnownLinks, make_id, match_ids};
 use crate::expand::{TemplateExpander, generator_url, view_parameters};
 use crate::gaps::DataGaps;
 use crate::load::LoadedGroup;
@@ -56,7 +59,7 @@ pub(crate) struct GroupAlerts {
     former: Arc<FormerRules>,
     settings: AlertSettings,
     metrics: AlertMetrics,
-    /// The group's alerting rules, by their index in the group.
+    /// The group's alerting rules, by their index in the group. Empty until it has begun.
     rules: BTreeMap<usize, RuleId>,
     left: LeftAlerts,
     slots_committed_ms: TimestampMs,
@@ -69,6 +72,8 @@ pub(crate) struct GroupAlerts {
 #[derive(Default)]
 pub(crate) struct LeftAlerts {
     memories: BTreeMap<RuleId, SharedMemory>,
+    /// The rules that have these memories. A memory itself learns its link only with a committed alert.
+    links: KnownLinks,
     /// The epoch of the lease under which they are complete.
     epoch: Option<Epoch>,
     /// Whether the group was taken over in the alert state with that epoch.
@@ -96,7 +101,7 @@ impl GroupAlerts {
         metrics: AlertMetrics,
     ) -> Self {
         let GroupNotices { group, session, settings, .. } = notices.clone();
-        let rules = rule_ids(&group.rules);
+        let rules = BTreeMap::new();
         let left = LeftAlerts::default();
         let slots_committed_ms = TimestampMs::ZERO;
         let annotations_committed_ms = TimestampMs::ZERO;
@@ -138,6 +143,7 @@ impl GroupAlerts {
     ) -> Result<Vec<(Option<usize>, Vec<LabelSet>)>, SessionError> {
         if self.left.epoch == Some(epoch) {
             // The former worker's series are inherited with it.
+            self.assign_ids();
             self.expire_gone();
             return Ok(Vec::new());
         }
@@ -145,17 +151,33 @@ impl GroupAlerts {
         let mut left = LeftAlerts { epoch: Some(epoch), ..LeftAlerts::default() };
         // A group without alerting rules may have had some, and has its progress in the alert state.
         let has_progress = self.session.state().level >= ClusterLevel::RECORDING_PROGRESS;
-        if has_progress || (!self.rules.is_empty() && self.has_alert_state()) {
+        let has_alerts = namesakes::list_alerting(&self.group).next().is_some();
+        if has_progress || (has_alerts && self.has_alert_state()) {
             left.memories = self.take_over(epoch).await?;
             left.is_in_state = true;
         }
         self.left = left;
+        self.assign_ids();
         let index = |id: &RuleId| self.rules.iter().find(|(_, known)| *known == id).map(|(index, _)| *index);
         let series =
             |memory: &SharedMemory| memory.lock().series().into_iter().map(|(labels, _)| labels).collect();
         let found = self.left.memories.iter().map(|(id, memory)| (index(id), series(memory))).collect();
         self.expire_gone();
         Ok(found)
+    }
+
+    /// Decides which rule continues which of the alerts that were left.
+    fn assign_ids(&mut self) {
+        let mut known = std::mem::take(&mut self.left.links);
+        for (id, memory) in &self.left.memories {
+            known.entry(*id).or_insert_with(|| memory.lock().source().into());
+        }
+        self.rules = match_ids(&self.group, &known, &self.former.configured.get());
+        let links = self
+            .rules
+            .iter()
+            .map(|(index, id)| (*id, generator_url("", self.group.rules[*index].expr(), "")));
+        self.left.links = links.collect();
     }
 
     /// Takes the group over in the alert state, and returns the alerts there.
@@ -220,7 +242,7 @@ impl GroupAlerts {
         };
         let found = expander.expand(result, queriers).await?;
         if memory.lock().evaluated_ms().is_none() {
-            self.adopt_moved(id, &memory, &found).await;
+            self.adopt_moved(id, make_id(rule, 0), &memory, &found).await;
         }
         if let Some(gap) = self.gaps.last() {
             memory.lock().note_gap(gap);
@@ -242,7 +264,7 @@ impl GroupAlerts {
             work.await.map_err(|_| RulerError::Worker("evaluating an alerting rule"))?;
         let refused = self.commit(id, &memory, slot_ms).await?;
         memory.lock().release_news();
-        self.remove_former_copies(id, &memory);
+        self.remove_former_copies(id, make_id(rule, 0), &memory);
         outcome?;
         let overflow = match (left_out, refused) {
             (0, 0) => None,
@@ -409,26 +431,6 @@ impl GroupAlerts {
     }
 }
 
-/// Names a group's alerting rules so that a reload finds them again.
-pub(crate) fn rule_ids(rules: &[RuleConfig]) -> BTreeMap<usize, RuleId> {
-    let mut seen: BTreeMap<RuleId, usize> = BTreeMap::new();
-    let alerting = rules.iter().enumerate().filter_map(|(index, rule)| match rule {
-        RuleConfig::Alerting(rule) => Some((index, rule)),
-        RuleConfig::Recording(_) => None,
-    });
-    alerting
-        .map(|(index, rule)| {
-            let id = |nth| {
-                let labels = rule.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-                RuleId::new(&rule.alert, labels, nth)
-            };
-            let equal = seen.entry(id(0)).or_default();
-            *equal += 1;
-            (index, id(*equal - 1))
-        })
-        .collect()
-}
-
 /// Keeps the series with the lowest labels, so that each evaluation of a storm sees the same ones. Returns how many were removed.
 fn keep_first(result: &mut Vec<QuerySample>, count: usize) -> usize {
     let left_out = result.len().saturating_sub(count);
@@ -443,29 +445,5 @@ fn commit_error(error: SessionError) -> RulerError {
     match error {
         SessionError::Refused(StateError::Fenced(_)) => RulerError::Deposed,
         error => RulerError::Commit(error),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn equal_rules_are_told_apart_by_their_order() {
-        let rule = |alert: &str| {
-            RuleConfig::Alerting(AlertingRule {
-                alert: alert.to_owned(),
-                expr: String::new(),
-                for_ms: 0,
-                keep_firing_for_ms: 0,
-                labels: BTreeMap::new(),
-                annotations: BTreeMap::new(),
-                position: Default::default(),
-            })
-        };
-        let before = rule_ids(&[rule("a"), rule("b"), rule("a")]);
-        let after = rule_ids(&[rule("new"), rule("a"), rule("a"), rule("b")]);
-        assert_eq!([before[&0], before[&2], before[&1]], [after[&1], after[&2], after[&3]]);
-        assert_eq!(after.values().collect::<BTreeSet<_>>().len(), 4);
     }
 }

@@ -14,7 +14,7 @@ use proto::control::AlarmCause;
 use session::{ClusterAlarms, ClusterSession, KnownAlerts};
 use tokio::sync::watch;
 
-use crate::alerting::rule_ids;
+use crate::alerting::match_stored_ids;
 use crate::groups::GroupWorkers;
 use crate::peers::ask_others;
 use crate::senders::SendRight;
@@ -108,7 +108,7 @@ async fn resend(groups: &GroupWorkers, state: &AlertingState) {
     let ends_at_ms = TimestampMs::now() + VALID_MS;
     for (group, _) in groups.with_rules() {
         let Some(group_state) = state.group(&group.lease()) else { continue };
-        for (index, id) in rule_ids(&group.rules) {
+        for (index, id) in match_stored_ids(&group, group_state.rules(), &groups.ports.configured.get()) {
             let Some(rule) = group_state.rules().get(&id).filter(|_| !group.inputs.rules[index].is_heartbeat)
             else {
                 continue;

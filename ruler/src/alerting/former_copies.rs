@@ -22,7 +22,8 @@ const ATTEMPTS_MAX: usize = 5;
 
 /// The removal for one rule. It ends when this ruler forgets the rule's alerts, and the next holder begins anew.
 struct CopyRemoval {
-    id: RuleId,
+    /// The first id of its namesakes.
+    name: RuleId,
     memory: Weak<Mutex<RuleMemory>>,
     former: Arc<FormerRules>,
     session: Arc<ClusterSession>,
@@ -30,12 +31,12 @@ struct CopyRemoval {
 
 impl GroupAlerts {
     /// Begins to remove the copies of a rule's alerts, once under each lease. The rule's own must be committed.
-    pub(super) fn remove_former_copies(&mut self, id: RuleId, memory: &SharedMemory) {
+    pub(super) fn remove_former_copies(&mut self, id: RuleId, name: RuleId, memory: &SharedMemory) {
         if !self.left.is_in_state || !self.left.checked_for_copies.insert(id) {
             return;
         }
         let removal = CopyRemoval {
-            id,
+            name,
             memory: Arc::downgrade(memory),
             former: Arc::clone(&self.former),
             session: Arc::clone(&self.session),
@@ -51,14 +52,14 @@ impl GroupAlerts {
 
 impl CopyRemoval {
     async fn run(self) {
-        for rule in self.former.find(self.id, &self.session).await {
+        for rule in self.former.find(self.name, &self.session).await {
             let lease = &rule.lease;
             let mut failures = 0;
             while failures < ATTEMPTS_MAX
                 && self.memory.strong_count() > 0
                 && !self.former.is_configured(lease)
             {
-                match self.remove_if_free(lease).await {
+                match self.remove_if_free(lease, rule.id).await {
                     Ok(true) => break,
                     Ok(false) => {}
                     Err(error) => {
@@ -72,24 +73,24 @@ impl CopyRemoval {
     }
 
     /// Returns `false` if a ruler holds the group.
-    async fn remove_if_free(&self, lease: &str) -> Result<bool, SessionError> {
+    async fn remove_if_free(&self, lease: &str, id: RuleId) -> Result<bool, SessionError> {
         let _permit = self.former.removals.acquire().await.expect("nothing closes the semaphore");
         if self.session.state().leases.contains_key(lease) {
             return Ok(false);
         }
         let held = self.session.take_lease(lease).await?;
-        let removed = self.remove(GroupRight { group: lease.to_owned(), epoch: held.fence.epoch }).await;
+        let removed = self.remove(GroupRight { group: lease.to_owned(), epoch: held.fence.epoch }, id).await;
         removed.and(self.session.release_lease(&held.fence).await).map(|()| true)
     }
 
-    async fn remove(&self, right: GroupRight) -> Result<(), SessionError> {
+    async fn remove(&self, right: GroupRight, id: RuleId) -> Result<(), SessionError> {
         let state = self.session.read_alerts(&right.group).await?;
-        let (Some(copies), Some(memory)) = (state.rules().get(&self.id), self.memory.upgrade()) else {
+        let (Some(copies), Some(memory)) = (state.rules().get(&id), self.memory.upgrade()) else {
             return Ok(());
         };
         let mut copies = RuleMemory::from_state(copies);
         copies.forget_continued(&memory.lock());
-        let Some(change) = copies.changes(self.id) else { return Ok(()) };
+        let Some(change) = copies.changes(id) else { return Ok(()) };
         // The present time would prolong the group's other alerts.
         let take = AlertCommand::Take { right: right.clone(), at_ms: TimestampMs::ZERO };
         self.session.change_alerts(&take).await?;

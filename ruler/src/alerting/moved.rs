@@ -20,7 +20,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use super::{GroupAlerts, LeftAlerts, commit_error, rule_ids};
+use super::namesakes::{FORMER_NAMESAKES_MAX, list_alerting, list_ids, make_id, match_stored_ids};
+use super::{GroupAlerts, LeftAlerts, commit_error};
 use crate::RulerError;
 use crate::load::{ConfiguredGroups, LoadedGroup};
 use crate::notices::SharedMemory;
@@ -32,7 +33,7 @@ const READ_REUSED_FOR: Duration = Duration::from_secs(60);
 
 /// Finds the alerts that rules had in other groups; shared by all groups of a ruler.
 pub(crate) struct FormerRules {
-    configured: ConfiguredGroups,
+    pub(super) configured: ConfiguredGroups,
     last_read: tokio::sync::Mutex<Option<FormerRead>>,
     /// Has one permit, since several rules may need the lease of the same former group.
     pub(super) removals: Semaphore,
@@ -42,12 +43,14 @@ pub(crate) struct FormerRules {
 struct FormerRead {
     groups: Arc<[Arc<LoadedGroup>]>,
     at: Instant,
+    /// By the first id of their namesakes.
     rules: BTreeMap<RuleId, Vec<Arc<FormerRule>>>,
 }
 
-/// A rule in the alert state that has the id of a configured one, in a group that is not configured to have it.
+/// A rule in the alert state that has the name and labels of a configured one, in a group that is not configured to have it.
 pub(super) struct FormerRule {
     pub(super) lease: String,
+    pub(super) id: RuleId,
     state: RuleAlertState,
     /// When its group was last heard of.
     touched_ms: TimestampMs,
@@ -63,7 +66,7 @@ impl FormerRules {
         self.configured.get().iter().any(|group| group.lease() == lease && !group.rules.is_empty())
     }
 
-    pub(super) async fn find(&self, id: RuleId, session: &ClusterSession) -> Vec<Arc<FormerRule>> {
+    pub(super) async fn find(&self, name: RuleId, session: &ClusterSession) -> Vec<Arc<FormerRule>> {
         // Held during the read, so that a ruler has one copy of the state at a time.
         let mut last_read = self.last_read.lock().await;
         let groups = self.configured.get();
@@ -72,7 +75,7 @@ impl FormerRules {
             let rules = former_rules(&read_state(session).await, &groups);
             *last_read = Some(FormerRead { groups, at: Instant::now(), rules });
         }
-        last_read.as_ref().and_then(|read| read.rules.get(&id)).cloned().unwrap_or_default()
+        last_read.as_ref().and_then(|read| read.rules.get(&name)).cloned().unwrap_or_default()
     }
 }
 
@@ -95,21 +98,34 @@ fn former_rules(
     state: &AlertingState,
     groups: &[Arc<LoadedGroup>],
 ) -> BTreeMap<RuleId, Vec<Arc<FormerRule>>> {
-    let by_lease: BTreeMap<String, BTreeSet<RuleId>> =
-        groups.iter().map(|group| (group.lease(), rule_ids(&group.rules).into_values().collect())).collect();
-    let configured: BTreeSet<&RuleId> = by_lease.values().flatten().collect();
-    let mut former = BTreeMap::<_, Vec<_>>::new();
+    let by_lease: BTreeMap<String, &Arc<LoadedGroup>> =
+        groups.iter().map(|group| (group.lease(), group)).collect();
+    let mut unclaimed = BTreeMap::<_, Vec<_>>::new();
     for (lease, group) in state.groups() {
-        for (id, rule) in group.rules() {
-            if configured.contains(id) && by_lease.get(lease).is_none_or(|ids| !ids.contains(id)) {
-                let rule = FormerRule {
-                    lease: lease.to_owned(),
-                    state: rule.clone(),
-                    touched_ms: group.touched_ms(),
-                };
-                former.entry(*id).or_default().push(Arc::new(rule));
-            }
+        let claimed =
+            by_lease.get(lease).map(|configured| match_stored_ids(configured, group.rules(), groups));
+        let claimed: BTreeSet<RuleId> = claimed.unwrap_or_default().into_values().collect();
+        for (id, rule) in group.rules().iter().filter(|(id, _)| !claimed.contains(*id)) {
+            let rule = FormerRule {
+                lease: lease.to_owned(),
+                id: *id,
+                state: rule.clone(),
+                touched_ms: group.touched_ms(),
+            };
+            unclaimed.entry(*id).or_default().push(Arc::new(rule));
         }
+    }
+    let mut namesakes = BTreeMap::new();
+    for (_, rule) in groups.iter().flat_map(|group| list_alerting(group)) {
+        namesakes.entry(make_id(rule, 0)).or_insert((rule, 0)).1 += 1;
+    }
+    let mut former = BTreeMap::new();
+    for (name, (rule, count)) in namesakes {
+        if unclaimed.is_empty() {
+            break;
+        }
+        let ids = list_ids(rule).take(count + FORMER_NAMESAKES_MAX);
+        former.insert(name, ids.filter_map(|id| unclaimed.remove(&id)).flatten().collect());
     }
     former
 }
@@ -120,12 +136,18 @@ fn expression_of(link: &str) -> Option<&str> {
 }
 
 impl GroupAlerts {
-    /// Continues the alerts that a rule had in another group; `found` is its first result here.
-    pub(super) async fn adopt_moved(&self, id: RuleId, memory: &SharedMemory, found: &[FoundAlert]) {
+    /// Continues the alerts that a rule had in another group; `found` is its first result here, and `name` the first id of its namesakes.
+    pub(super) async fn adopt_moved(
+        &self,
+        id: RuleId,
+        name: RuleId,
+        memory: &SharedMemory,
+        found: &[FoundAlert],
+    ) {
         if !self.left.is_in_state {
             return;
         }
-        for former in self.former.find(id, &self.session).await {
+        for former in self.former.find(name, &self.session).await {
             let now_ms = TimestampMs::now();
             if now_ms.ms_since(former.touched_ms) > self.settings.times.outage_tolerance_ms {
                 continue;

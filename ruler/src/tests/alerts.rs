@@ -1,5 +1,6 @@
 //! Alerting rules: what is sent, and what outlives rulers, reloads and unanswered queries.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -166,4 +167,64 @@ async fn a_storm_keeps_as_many_alerts_as_a_rule_may_have_and_fails_its_rule() {
     assert_eq!(rule.alerts.len(), 50_000);
     assert!(rule.last_error.contains("50001"), "{}", rule.last_error);
     stop(context).await;
+}
+
+/// Returns a file whose groups have namesakes with one letter as their expression.
+fn write_namesakes(groups: [&str; 2]) -> String {
+    let [g, h] = groups.map(|letters| {
+        let rules: Vec<String> =
+            letters.chars().map(|letter| format!("{{alert: Full, expr: {letter}}}")).collect();
+        rules.join(", ")
+    });
+    format!("groups: [{{name: g, rules: [{g}]}}, {{name: h, rules: [{h}]}}]\n")
+}
+
+/// Waits until all rules are evaluated, and returns when each alert began.
+async fn await_beginnings(ruler: &RulerRole) -> BTreeMap<String, i64> {
+    let since_ms = Some(model::TimestampMs(now_ms()));
+    until(|| {
+        ruler.groups().iter().flat_map(|group| &group.rules).all(|rule| rule.last_evaluation_ms > since_ms)
+    })
+    .await;
+    let groups = ruler.groups();
+    let alerts = groups.iter().flat_map(|group| &group.rules).flat_map(|rule| rule.alerts.iter());
+    alerts.map(|(labels, alert)| (labels.to_string(), alert.stage.active_at_ms.0)).collect()
+}
+
+#[tokio::test]
+async fn alerts_follow_their_rules_among_namesakes() {
+    // `q` is quiet, and a capital is an edit with the same result.
+    let cases = [
+        (["ab", ""], ["b", "a"]),
+        (["ab", ""], ["a", "b"]),
+        (["aq", ""], ["q", "a"]),
+        (["a", "q"], ["", "aq"]),
+        (["a", "b"], ["b", "a"]),
+        (["ab", ""], ["qba", ""]),
+        (["qb", ""], ["QB", ""]),
+    ];
+    for ((before, after), restarts) in cases.into_iter().flat_map(|case| [(case, false), (case, true)]) {
+        let bench = RulerBench::new(&write_namesakes(before));
+        bench.add_querier("q", |query, _| {
+            let disk = query.to_lowercase();
+            Ok(Vec::from_iter((disk != "q").then(|| (set(&[("disk", &disk)]), 1.0))))
+        });
+        bench.control.raise_level();
+        let (mut context, mut ruler) = bench.start("r0").await;
+        let beginnings = await_beginnings(&ruler).await;
+        assert!(!beginnings.is_empty());
+        if restarts {
+            stop(context).await;
+            std::fs::write(bench.dir.path().join("rules.yml"), write_namesakes(after)).expect("a file");
+            (context, ruler) = bench.start("r1").await;
+        } else {
+            bench.replace(&ruler, &write_namesakes(after));
+        }
+        assert_eq!(
+            await_beginnings(&ruler).await,
+            beginnings,
+            "{before:?} to {after:?}, restart: {restarts}"
+        );
+        stop(context).await;
+    }
 }

@@ -1,0 +1,97 @@
+//! Gives a group's alerting rules the ids under which their alerts are kept. Pure.
+//!
+//! An id follows from a rule's name and labels, and a number among its *namesakes*, which have the same. Positions change when one of
+//! them comes or goes, so a rule keeps the id that has its expression. The others take the remaining ids in their order, as edited rules,
+//! except those whose expression is now in another group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use alerts::{RuleAlertState, RuleId};
+use config::rules::{AlertingRule, RuleConfig};
+
+use crate::expand::generator_url;
+use crate::load::LoadedGroup;
+
+/// How many namesakes may have left a group. The ids are hashes, so the numbers in use can only be found by trying.
+pub(super) const FORMER_NAMESAKES_MAX: usize = 16;
+
+/// The ids that are in use in a group, each with the link to its rule's expression.
+pub(super) type KnownLinks = BTreeMap<RuleId, Arc<str>>;
+
+/// Returns the ids that a rule and its namesakes can have, in their order.
+pub(super) fn list_ids(rule: &AlertingRule) -> impl Iterator<Item = RuleId> {
+    (0..).map(|nth| make_id(rule, nth))
+}
+
+/// Returns the id with a number. That with 0 also stands for all namesakes together.
+pub(super) fn make_id(rule: &AlertingRule, nth: usize) -> RuleId {
+    let labels = rule.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    RuleId::new(&rule.alert, labels, nth)
+}
+
+/// Returns a group's alerting rules with their indexes.
+pub(super) fn list_alerting(group: &LoadedGroup) -> impl Iterator<Item = (usize, &AlertingRule)> {
+    group.rules.iter().enumerate().filter_map(|(index, rule)| match rule {
+        RuleConfig::Alerting(rule) => Some((index, rule)),
+        RuleConfig::Recording(_) => None,
+    })
+}
+
+/// Returns the ids of a group's rules in the alert state, by their indexes.
+pub(crate) fn match_stored_ids<'a>(
+    group: &LoadedGroup,
+    stored: impl IntoIterator<Item = (&'a RuleId, &'a RuleAlertState)>,
+    all: &[Arc<LoadedGroup>],
+) -> BTreeMap<usize, RuleId> {
+    let known = stored.into_iter().map(|(id, rule)| (*id, Arc::clone(&rule.source))).collect();
+    match_ids(group, &known, all)
+}
+
+/// Returns the ids of a group's rules, by their indexes. `all` are the groups of this ruler.
+pub(super) fn match_ids(
+    group: &LoadedGroup,
+    known: &KnownLinks,
+    all: &[Arc<LoadedGroup>],
+) -> BTreeMap<usize, RuleId> {
+    let mut by_name: BTreeMap<RuleId, Vec<(usize, &AlertingRule)>> = BTreeMap::new();
+    for (index, rule) in list_alerting(group) {
+        by_name.entry(make_id(rule, 0)).or_default().push((index, rule));
+    }
+    let mut ids = BTreeMap::new();
+    for namesakes in by_name.into_values() {
+        let (_, first) = namesakes[0];
+        let tried = if known.is_empty() { 0 } else { namesakes.len() + FORMER_NAMESAKES_MAX };
+        let mut free: Vec<(usize, RuleId)> =
+            list_ids(first).take(tried).enumerate().filter(|(_, id)| known.contains_key(id)).collect();
+        let mut unmatched = Vec::new();
+        for (index, rule) in namesakes {
+            match free.iter().position(|(_, id)| is_link_to(&known[id], rule)) {
+                Some(position) => _ = ids.insert(index, free.remove(position).1),
+                None => unmatched.push(index),
+            }
+        }
+        free.retain(|(_, id)| !has_moved(&known[id], first, group, all));
+        let unused = list_ids(first).enumerate().filter(|(_, id)| !known.contains_key(id));
+        let lacking = unmatched.len().saturating_sub(free.len());
+        free.extend(unused.take(lacking));
+        free.sort_unstable();
+        ids.extend(unmatched.into_iter().zip(free.into_iter().map(|(_, id)| id)));
+    }
+    ids
+}
+
+/// Returns whether another group of the same owner has a namesake with the expression of a link.
+fn has_moved(link: &str, namesake: &AlertingRule, from: &LoadedGroup, all: &[Arc<LoadedGroup>]) -> bool {
+    let others = all
+        .iter()
+        .filter(|other| other.owner == from.owner && (other.file != from.file || other.name != from.name));
+    let mut rules = others.flat_map(|other| list_alerting(other));
+    rules.any(|(_, rule)| {
+        rule.alert == namesake.alert && rule.labels == namesake.labels && is_link_to(link, rule)
+    })
+}
+
+fn is_link_to(link: &str, rule: &AlertingRule) -> bool {
+    link.contains(&*generator_url("", &rule.expr, ""))
+}
