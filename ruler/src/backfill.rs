@@ -27,12 +27,14 @@ pub struct BackfillRule {
     rule: RecordingRule,
     expr: Expr,
     schedule: GroupSchedule,
+    has_own_interval: bool,
 }
 
 impl BackfillRule {
     /// Reads the recording rules of the configured files, in stages of which each reads only the results of earlier ones.
     ///
-    /// `groups` chooses groups by name, unless it is empty. `leases` are the names of the cluster's leases.
+    /// `groups` chooses groups by name, unless it is empty. `leases` are the names of the cluster's leases. `warn` gets what a ruler logs
+    /// about the files.
     ///
     /// # Errors
     /// When a file or a chosen group is missing, a rule is invalid, or a rule reads its own results.
@@ -40,13 +42,19 @@ impl BackfillRule {
         config: &RulerConfig,
         groups: &[String],
         leases: &[&str],
+        mut warn: impl FnMut(String),
     ) -> Result<Vec<Vec<Self>>, RulerError> {
         let (files, unmatched) = load(config)?;
         let mut errors: Vec<String> =
             unmatched.iter().map(|pattern| format!("{}: there is no such file", pattern.display())).collect();
         let mut missing: BTreeSet<&String> = groups.iter().collect();
         let mut rules = Vec::new();
-        for group in files.iter().flat_map(|file| resolve(file, config)).map(Arc::new) {
+        for file in &files {
+            file.file.warnings.iter().for_each(|warning| warn(format!("{}: {warning}", file.name)));
+        }
+        for (group, written) in
+            files.iter().flat_map(|file| resolve(file, config).map(Arc::new).zip(&file.file.groups))
+        {
             if !groups.is_empty() && !groups.contains(&group.name) {
                 continue;
             }
@@ -56,7 +64,13 @@ impl BackfillRule {
             for rule in group.recording_rules() {
                 let expr =
                     promql::parse_with(&rule.expr, config.syntax.parser).expect("the file was checked");
-                let rule = Self { group: Arc::clone(&group), rule: rule.clone(), expr, schedule };
+                let rule = Self {
+                    group: Arc::clone(&group),
+                    rule: rule.clone(),
+                    expr,
+                    schedule,
+                    has_own_interval: written.interval_ms.is_some(),
+                };
                 if !matches!(rule.expr.value_type(), ValueType::Scalar | ValueType::Vector) {
                     errors.push(format!("{rule}: only a scalar or an instant vector can be recorded"));
                 }
@@ -85,6 +99,16 @@ impl BackfillRule {
     /// Returns the time between two results.
     pub fn interval_ms(&self) -> i64 {
         self.group.interval_ms
+    }
+
+    /// Returns whether the rule's group states its interval.
+    pub fn has_own_interval(&self) -> bool {
+        self.has_own_interval
+    }
+
+    /// Returns the selectors of the expression.
+    pub fn inputs(&self) -> impl Iterator<Item = &[Matcher]> {
+        self.expr.selectors()
     }
 
     /// Returns a hash of all that decides the results of the rule's group.

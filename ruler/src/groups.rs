@@ -105,6 +105,11 @@ impl GroupWorkers {
         running.map(|running| (Arc::clone(&running.group), running.status.clone())).collect()
     }
 
+    /// Returns the configuration in force.
+    pub(crate) fn config(&self) -> RulerConfig {
+        self.rules.lock().config.clone()
+    }
+
     /// Returns the settings for all alerting rules.
     pub(crate) fn alert_settings(&self) -> AlertSettings {
         self.rules.lock().config.alerts.clone()

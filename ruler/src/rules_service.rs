@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use alerts::{AlertState, RuleAlert};
-use config::rules::{RuleConfig, RuleScope};
+use config::rules::{PartialResponse, RuleConfig, RuleScope};
 use model::LabelSet;
 use proto::rules::rules_server::Rules;
 use proto::rules::{
-    Alert as WireAlert, AlertmanagersRequest, AlertmanagersResponse, DataGap, Group as WireGroup,
-    GroupsRequest, GroupsResponse, Rule as WireRule,
+    Alert as WireAlert, AlertmanagersRequest, AlertmanagersResponse, DataGap, DefaultsRequest,
+    Group as WireGroup, GroupDefaults, GroupsRequest, GroupsResponse, Rule as WireRule,
 };
 use tonic::{Request, Response, Status};
 
@@ -32,6 +32,18 @@ impl Rules for RulesService {
         let last_gap =
             self.groups.ports.gaps.last().map(|gap| DataGap { start_ms: gap.start.0, end_ms: gap.end.0 });
         Ok(Response::new(GroupsResponse { groups, last_gap }))
+    }
+
+    async fn defaults(&self, _request: Request<DefaultsRequest>) -> Result<Response<GroupDefaults>, Status> {
+        let config = self.groups.config();
+        let reads = config.norn.rules;
+        Ok(Response::new(GroupDefaults {
+            interval_ms: config.evaluation_interval.as_millis() as u64,
+            query_offset_ms: config.query_offset.as_millis() as u64,
+            has_scope: reads.scope.is_some(),
+            reads_own: reads.scope == Some(RuleScope::Own),
+            partial_response: reads.partial_response == Some(PartialResponse::Warn),
+        }))
     }
 
     async fn alertmanagers(

@@ -38,7 +38,9 @@ impl BackfillBench {
         fs::write(dir.path().join("prometheus.yml"), format!("{CONFIG}{NO_SCRAPES}")).expect("a file");
         let flags = ["--config.file=prometheus.yml", "--web.enable-admin-api"].map(str::to_owned);
         let cluster = LocalCluster::start(dir.path(), &flags).await;
-        let target = vec![format!("--config.file={}", cluster.configuration("ingester-0").display())];
+        // The command runs in the cluster's directory, and finds it there.
+        assert_eq!(cluster.configuration("ingester-0"), dir.path().join("data/cluster/ingester-0/norn.yml"));
+        let target = Vec::new();
         (Self::new(dir, cluster.api(), cluster.remote("ingester-0"), target, minutes).await, cluster)
     }
 
@@ -408,4 +410,40 @@ async fn what_cannot_be_backfilled_is_refused_before_anything_changes() {
         });
     assert_says(&refusal.await, "keeps no raw samples before");
     assert_eq!(bench.read("a").await, Matrix::new());
+}
+
+#[tokio::test]
+async fn the_plan_has_the_interval_and_the_warnings_of_the_ruler() {
+    let (bench, norn) = BackfillBench::on_standalone(10, &[]).await;
+    let config = CONFIG.replace("global: {", "global: {evaluation_interval: 15s, ");
+    fs::write(bench.dir.path().join("norn.yml"), config).expect("a file");
+    norn.signal("HUP");
+    let groups = "[{name: g, rules: [{record: a, expr: raw}]}]\n---\ngroups: []";
+    let plan = until("the interval of the ruler", async || {
+        let plan = bench.run(groups, &["--dry-run", "--start=2h", "--end=1h"]).expect("a plan");
+        if plan.contains("every 15s") { Ok(plan) } else { Err(plan) }
+    })
+    .await;
+    assert_says(&plan, "several YAML documents");
+    let date = jiff::Timestamp::from_millisecond(bench.start_ms).expect("a time").strftime("%F").to_string();
+    let plan = bench.run(groups, &["--dry-run", &format!("--start={date}")]).expect("a plan");
+    assert_says(&plan, &format!("from {date}T00:00:00Z"));
+}
+
+#[tokio::test]
+async fn a_replacement_with_other_labels_counts_nothing_twice_at_its_borders() {
+    let (bench, _norn) = BackfillBench::on_standalone(30, &["--web.enable-admin-api"]).await;
+    bench.write("raw", |_, _| Some(1.0)).await;
+    let groups = "[{name: g, rules: [{record: total, expr: sum(raw)}, {record: same, expr: raw}]}]";
+    bench.run(groups, &[]).expect("a backfill");
+    let start = format!("--start={}", bench.at(10) / 1000);
+    let end = format!("--end={}", bench.at(20) / 1000);
+    bench
+        .run(&groups.replace("sum(raw)", "raw"), &["--replace", "--part-duration=4m", &start, &end])
+        .expect("a backfill");
+    bench.expect("sum(count_over_time(total[1h]))", 20 + 10 * PODS).await;
+    bench.expect("max_over_time(sum(total)[25m:1s])", PODS).await;
+    bench.expect("sum_over_time(sum(same)[25m:1s])", 25 * 60 * PODS).await;
+    bench.cancel().await;
+    bench.expect("sum_over_time(sum(total)[25m:1s])", 25 * 60 * PODS).await;
 }

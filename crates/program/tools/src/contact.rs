@@ -1,11 +1,11 @@
 //! The client by which commands that run no role read and change a cluster's control state.
 
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRole};
-use config::NornConfig;
+use discovery::Config;
 use proto::connect::{CallCredentials, Connector};
 use server::fatal::FatalError;
 use server::first_contact::FirstContact;
@@ -55,24 +55,9 @@ impl ClusterContact {
     /// # Errors
     /// One line when a file that they name cannot be read.
     pub(crate) fn from_flags(cluster: &ClusterAddressFlags) -> Result<Self, FatalError> {
-        let file = cluster.config_file.clone().or_else(access::config_of_environment);
-        let norn = match file {
-            Some(file) => settings::read_for(None, &file)?.0.norn,
-            None => local_cluster(&cluster.addresses).unwrap_or_default(),
-        };
-        let credentials = access::command_credentials(cluster.key_file.as_deref(), &norn)?;
-        let mut addresses = cluster.addresses.clone();
-        if addresses.is_empty() {
-            addresses = norn.cluster.ingesters.into_iter().map(|ingester| ingester.address).collect();
-        }
-        if addresses.is_empty() {
-            // Never both: they may be two clusters.
-            let found =
-                USUAL_ADDRESSES.into_iter().find(|usual| usual.iter().any(|address| listens(address)));
-            let usual = found.map_or_else(|| USUAL_ADDRESSES.concat(), <[&str]>::to_vec);
-            addresses = usual.into_iter().map(str::to_owned).collect();
-        }
-        Ok(Self::new(addresses, credentials))
+        let config = find_config(cluster.config_file.clone(), &cluster.addresses)?.unwrap_or_default();
+        let credentials = access::command_credentials(cluster.key_file.as_deref(), &config.norn)?;
+        Ok(Self::new(find_addresses(&cluster.addresses, &config), credentials))
     }
 
     /// Returns the control state of the first ingester that answers. The first call retries for a limited time.
@@ -127,7 +112,9 @@ impl ClusterContact {
             ));
         }
         // A standalone's roles have only names inside its process, and share its port.
-        let members = state.live(MemberRole::Ingester).chain(state.live(MemberRole::Querier));
+        let members = [MemberRole::Ingester, MemberRole::Querier, MemberRole::Ruler]
+            .into_iter()
+            .flat_map(|role| state.live(role));
         for member in members.filter(|member| !member.grpc_address.contains(':')) {
             self.connector.redirect(&member.grpc_address, channel.clone());
         }
@@ -155,12 +142,38 @@ impl ClusterContact {
     }
 }
 
+/// Reads the configuration of the cluster that a command means: the given file, that of the environment, or that of a local cluster.
+///
+/// # Errors
+/// One line when a file that was named cannot be read.
+pub(crate) fn find_config(file: Option<PathBuf>, addresses: &[String]) -> Result<Option<Config>, FatalError> {
+    match file.or_else(access::config_of_environment) {
+        Some(file) => Ok(Some(settings::read_for(None, &file)?.0)),
+        None => Ok(local_cluster(addresses)),
+    }
+}
+
+/// Returns the addresses of the ingesters: the given ones, those of the configuration, or the usual ones of this machine.
+pub(crate) fn find_addresses(given: &[String], config: &Config) -> Vec<String> {
+    let ingesters = &config.norn.cluster.ingesters;
+    if !given.is_empty() {
+        return given.to_vec();
+    }
+    if !ingesters.is_empty() {
+        return ingesters.iter().map(|ingester| ingester.address.clone()).collect();
+    }
+    // Never both: they may be two clusters.
+    let found = USUAL_ADDRESSES.into_iter().find(|usual| usual.iter().any(|address| listens(address)));
+    let usual = found.map_or_else(|| USUAL_ADDRESSES.concat(), <[&str]>::to_vec);
+    usual.into_iter().map(str::to_owned).collect()
+}
+
 /// Returns the configuration of the `norn cluster` of this directory, if it runs and no other cluster is asked for.
-fn local_cluster(requested: &[String]) -> Option<NornConfig> {
-    let norn = settings::read(Path::new(LOCAL_CONFIG)).ok()?.norn;
+fn local_cluster(requested: &[String]) -> Option<Config> {
+    let config = settings::read(Path::new(LOCAL_CONFIG)).ok()?;
     let is_meant =
         |address: &String| (requested.is_empty() || requested.contains(address)) && listens(address);
-    norn.cluster.ingesters.iter().any(|ingester| is_meant(&ingester.address)).then_some(norn)
+    config.norn.cluster.ingesters.iter().any(|ingester| is_meant(&ingester.address)).then_some(config)
 }
 
 fn listens(address: &str) -> bool {

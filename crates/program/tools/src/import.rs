@@ -29,6 +29,7 @@ mod transfer;
 mod units;
 mod work;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use cluster::{ClusterRetention, ControlState};
@@ -39,6 +40,7 @@ use tokio::runtime::Runtime;
 use tsdb::TsdbMeta;
 
 use crate::cli::{ImportFlags, ImportTargetFlags};
+use crate::contact::{find_addresses, find_config};
 use crate::tools::ownership;
 use control::ImportCluster;
 use retention::KeptFor;
@@ -128,22 +130,20 @@ struct ImportTarget {
 
 impl ImportTarget {
     fn from_flags(flags: &ImportTargetFlags) -> Result<Self, FatalError> {
-        let config = flags.config_file.as_deref().map(settings::read).transpose()?.unwrap_or_default();
-        scratch::choose(flags.data_dir.as_deref().or(config.norn.storage.path.as_deref()))?;
-        let mut addresses = flags.cluster_addresses.clone();
-        if addresses.is_empty() {
-            addresses = config.norn.cluster.ingesters.iter().map(|first| first.address.clone()).collect();
-        }
-        if addresses.is_empty() {
-            return Err(FatalError::usage(
-                "missing cluster: give --cluster.address, or --config.file with norn.cluster.ingesters",
-            ));
-        }
+        let addresses = &flags.cluster_addresses;
+        // An error in any part of a named file counts, since its retention and its interval may be used.
+        let config = match &flags.config_file {
+            Some(file) => settings::read(file)?,
+            None => find_config(None, addresses)?.unwrap_or_default(),
+        };
+        let data_dir = flags.data_dir.as_deref().or(config.norn.storage.path.as_deref());
+        scratch::choose(data_dir)?;
+        let addresses = find_addresses(addresses, &config);
         let name = flags.cluster_name.clone().or_else(|| config.norn.cluster.name.clone());
         let objects = settings::objstore(flags.objstore_file.as_deref(), &config.norn)?;
         let in_data_dir = || {
-            let dir = flags.data_dir.as_ref()?.join(settings::OBJECTS_DIR);
-            Some(block::ObjectStoreConfig::Local { dir })
+            let dir = data_dir.unwrap_or(Path::new("data")).join(settings::OBJECTS_DIR);
+            (flags.data_dir.is_some() || dir.is_dir()).then_some(block::ObjectStoreConfig::Local { dir })
         };
         let objects = objects.or_else(in_data_dir).ok_or_else(|| {
             FatalError::usage("missing object store: give --objstore.config-file, --data.dir of norn standalone, or --config.file with norn.objstore")

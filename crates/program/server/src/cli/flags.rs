@@ -453,7 +453,7 @@ pub struct RoleFlags {
     pub(crate) launcher_pid: Option<u32>,
 }
 
-/// Reads a time: `now`, seconds since 1970, or RFC 3339.
+/// Reads a time: `now`, seconds since 1970, RFC 3339, a date in UTC, or a duration before now.
 pub fn time_ms(text: &str) -> Result<TimestampMs, FatalError> {
     if text == "now" {
         return Ok(TimestampMs::now());
@@ -467,9 +467,12 @@ pub fn time_ms(text: &str) -> Result<TimestampMs, FatalError> {
             Err(FatalError::usage("time out of range"))
         };
     }
-    let time: Result<jiff::Timestamp, _> = text.parse();
+    if let Some(age_ms) = parse_duration_ms(text).ok().and_then(|ms| i64::try_from(ms).ok()) {
+        return Ok(TimestampMs::now().saturating_sub(age_ms));
+    }
+    let time: Result<jiff::Timestamp, _> = text.parse().or_else(|_| format!("{text}T00:00:00Z").parse());
     time.map(|time| TimestampMs(time.as_millisecond()))
-        .map_err(|_| FatalError::usage("expected RFC 3339 or Unix seconds"))
+        .map_err(|_| FatalError::usage("expected RFC 3339, Unix seconds, a date, or an age such as 7d"))
 }
 
 /// Reads a size: a number of bytes, or a number with a unit.

@@ -83,7 +83,7 @@ pub(crate) struct PreviewFlags {
     /// Series to delete, as up{job="node"}
     #[arg(value_name = "SELECTOR", required = true)]
     pub(crate) selectors: Vec<String>,
-    /// First time to delete, as RFC 3339 or Unix seconds [default: the beginning]
+    /// First time to delete, as RFC 3339, Unix seconds, a date in UTC, or an age such as 7d [default: the beginning]
     #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
     pub(crate) start_ms: Option<TimestampMs>,
     /// Last time to delete [default: the end]

@@ -36,7 +36,7 @@ pub struct EvaluateFlags {
     pub(crate) url: String,
     #[command(flatten)]
     pub(crate) http: HttpFlags,
-    /// Evaluation time, or end of the range, as RFC 3339 or Unix seconds
+    /// Evaluation time, or end of the range, as RFC 3339, Unix seconds, a date in UTC, or an age such as 7d
     #[arg(long = "time", value_name = "TIME", value_parser = time_ms, default_value = "now")]
     pub(crate) time_ms: TimestampMs,
     /// Run a range query over this duration, such as 1h

@@ -10,11 +10,11 @@ use server::cli::{HttpFlags, duration, time_ms};
 /// The cluster that takes imported samples, and its bucket.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ImportTargetFlags {
-    /// Configuration file whose `norn` section names the ingesters and the object store
+    /// Configuration file whose `norn` section names the ingesters and the object store [default: NORN_CONFIG_FILE, then that of norn cluster in ./data]
     #[arg(long = "config.file", value_name = "FILE")]
     pub(crate) config_file: Option<PathBuf>,
     /// gRPC address of an ingester, or of norn standalone with --grpc.listen-address; may be repeated
-    #[arg(long = "cluster.address", value_name = "ADDRESS")]
+    #[arg(long = "cluster.address", value_name = "ADDRESS", value_delimiter = ',')]
     pub(crate) cluster_addresses: Vec<String>,
     /// File with the cluster key [default: norn.cluster.key_file, then that of norn cluster in ./data]
     #[arg(long = "cluster.key-file", value_name = "FILE")]
@@ -25,7 +25,7 @@ pub(crate) struct ImportTargetFlags {
     /// Object store configuration of the cluster, in Thanos's format [default: norn.objstore]
     #[arg(long = "objstore.config-file", value_name = "FILE")]
     pub(crate) objstore_file: Option<PathBuf>,
-    /// Data directory of a norn standalone that uses its default object store
+    /// Data directory of a norn standalone that uses its default object store [default: data]
     #[arg(long = "data.dir", value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
 }
@@ -47,7 +47,7 @@ pub struct ImportFlags {
     /// Replica label of an HA pair, dropped to deduplicate its series; may be repeated
     #[arg(long = "replica-label", value_name = "NAME")]
     pub(crate) replica_labels: Vec<String>,
-    /// Only samples from this time on, as RFC 3339 or Unix seconds
+    /// Only samples from this time on, as RFC 3339, Unix seconds, a date in UTC, or an age such as 7d
     #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
     pub(crate) start_ms: Option<TimestampMs>,
     /// Only samples before this time, in the same forms
@@ -75,7 +75,7 @@ pub struct BackfillFlags {
     pub(crate) rule_files: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) target: ImportTargetFlags,
-    /// Evaluate from this time on, as RFC 3339 or Unix seconds
+    /// Evaluate from this time on, as RFC 3339, Unix seconds, a date in UTC, or an age such as 7d
     #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
     pub(crate) start_ms: TimestampMs,
     /// Evaluate before this time, in the same forms [default: a minute ago]
@@ -84,7 +84,7 @@ pub struct BackfillFlags {
     /// Only the rules of this group; may be repeated
     #[arg(long = "group", value_name = "NAME")]
     pub(crate) groups: Vec<String>,
-    /// Interval of groups that have none [default: global.evaluation_interval, then 1m]
+    /// Interval of groups that have none [default: that of the rulers]
     #[arg(long = "evaluation-interval", value_name = "DURATION", value_parser = duration)]
     pub(crate) interval: Option<Duration>,
     /// Replace the stored values between --start and --end; norn admin deletes cancel undoes it
@@ -112,7 +112,7 @@ pub(crate) struct ExportFlags {
     /// Series to export; may be repeated
     #[arg(long = "match", value_name = "SELECTOR", default_value = "{__name__=~\".+\"}")]
     pub(crate) selectors: Vec<String>,
-    /// First sample, as RFC 3339 or Unix seconds
+    /// First sample, as RFC 3339, Unix seconds, a date in UTC, or an age such as 7d
     #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
     pub(crate) start_ms: TimestampMs,
     /// Last sample, in the same forms
@@ -164,7 +164,7 @@ pub struct ExportTableFlags {
     /// Series to export [default: all]; may be repeated
     #[arg(long = "match", value_name = "SELECTOR")]
     pub(crate) selectors: Vec<String>,
-    /// First sample, as RFC 3339 or Unix seconds [default: the oldest]
+    /// First sample, as RFC 3339, Unix seconds, a date in UTC, or an age such as 7d [default: the oldest]
     #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
     pub(crate) start_ms: Option<TimestampMs>,
     /// Last sample, in the same forms [default: the newest]

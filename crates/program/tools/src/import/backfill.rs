@@ -1,7 +1,7 @@
 //! `norn backfill`: gives recording rules their history. It is an import whose source is the results of queries.
 //!
 //! 1. The [`plan`] puts the rules in stages, and cuts the span into ranges. One stage in one range is a *part*, and a unit of the import.
-//! 2. With `--replace`, a [`replacement`] deletes the stored values.
+//! 2. With `--replace`, a [`replacement`] deletes the stored values. Series that do not cross its [`borders`] are ended there.
 //! 3. For each [`part`], [`evaluate`] asks the [`queriers`] for its rules, and the results wait in a [`spool`]. Those that are [`missing`] in the
 //!    cluster become blocks, which one command commits. The next stage reads them like any others.
 //! 4. The [`report`] says what became of each rule.
@@ -9,13 +9,16 @@
 //! The catalogue notes the finished parts, so a backfill that was killed resumes. The notes are dropped at the end, so one that is repeated
 //! evaluates everything again, and adds what is missing by then. The reasons are in `docs/design/blocks.md#backfill`.
 
+mod borders;
 mod evaluate;
+mod expired;
 mod missing;
 mod part;
 mod plan;
 mod queriers;
 mod replacement;
 mod report;
+mod rulers;
 mod spool;
 
 use std::sync::Arc;
@@ -46,7 +49,8 @@ async fn backfill(flags: &BackfillFlags) -> Result<(), FatalError> {
     let target = ImportTarget::from_flags(&flags.target)?;
     let contact = target.cluster.contact();
     let state = contact.state().await?;
-    let plan = BackfillPlan::new(flags, &target, &state)?;
+    let defaults = rulers::ask_defaults(&contact, &state).await;
+    let plan = BackfillPlan::new(flags, &target, &state, defaults)?;
     target.check_bucket(&state).await?;
     plan.print();
     let queriers = BackfillQueriers::new(contact, &state);

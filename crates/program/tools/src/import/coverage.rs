@@ -88,8 +88,8 @@ impl StoredCoverage {
     }
 
     /// Returns the series that have values.
-    pub(super) fn into_series(self) -> impl Iterator<Item = LabelSet> {
-        self.runs.into_keys()
+    pub(super) fn series(&self) -> impl Iterator<Item = &LabelSet> {
+        self.runs.keys()
     }
 
     /// Notes stored samples, or with a resolution above 0 one point of each stored interval. Calls may come in any order of time.

@@ -15,7 +15,7 @@ use server::fatal::FatalError;
 use super::EarlyStop;
 use super::inventory::needed;
 use crate::cli::{BlockSourceFlags, ClusterAddressFlags};
-use crate::contact::ClusterContact;
+use crate::contact::{ClusterContact, find_config};
 
 /// The opened object store and catalogue.
 pub(super) struct BlockStore {
@@ -75,11 +75,21 @@ impl BlockStore {
             }
         };
         if objects.is_none() && catalogue.is_none() {
-            let advice =
-                "missing block source: give --objstore.dir, --objstore.config-file or --cluster.address";
-            return Err(FatalError::usage(advice).into());
+            return Self::open_found_cluster().await;
         }
         Ok(Self { objects, catalogue })
+    }
+
+    /// Opens the catalogue and the bucket of the cluster whose configuration the other commands would find.
+    async fn open_found_cluster() -> Result<Self, EarlyStop> {
+        let advice = "missing block source: give --objstore.dir, --objstore.config-file or --cluster.address";
+        let config = find_config(None, &[])?.ok_or_else(|| FatalError::usage(advice))?;
+        let objects = server::settings::objstore(None, &config.norn)?
+            .map(|store| block::open_store(&store))
+            .transpose();
+        let objects = objects.map_err(|error| FatalError::usage(format!("object store: {error}")))?;
+        let state = ClusterContact::from_flags(&ClusterAddressFlags::default())?.state().await?;
+        Ok(Self { objects, catalogue: Some(state) })
     }
 
     /// Returns a reader of objects.

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use ruler::BackfillRule;
 use server::fatal::FatalError;
 
+use super::borders::ReplacementBorders;
 use super::evaluate::{EvaluatedTimes, PartEvaluator};
 use super::missing::find_missing;
 use super::plan::BackfillPart;
@@ -16,7 +17,7 @@ use super::queriers::BackfillQueriers;
 use super::report::RuleTally;
 use super::spool::{ResultSpool, SpooledResults};
 use crate::import::control::{ClaimResult, ImportSession};
-use crate::import::coverage::StoredCoverage;
+use crate::import::coverage::{STEP_MS_MAX, StoredCoverage};
 use crate::import::make::MakeError;
 use crate::import::outputs::{OutputDivider, OutputPart};
 use crate::import::stop;
@@ -40,6 +41,7 @@ struct EvaluatedPart {
     results: SpooledResults,
     rules: Vec<EvaluatedTimes>,
     stored: StoredCoverage,
+    borders: Option<ReplacementBorders>,
 }
 
 impl PartFiller<'_> {
@@ -86,15 +88,22 @@ impl PartFiller<'_> {
         };
         let evaluations = futures::stream::iter(0..part.rules.len()).map(|index| evaluator.evaluate(index));
         let rules = evaluations.buffered(self.concurrency).try_collect().await?;
-        let results = evaluator.spool.into_inner().finish()?;
         // Stored values are read last, so that few can arrive before the commit. Those next to the part may stand for its outer times.
         let range = part.unit.range;
         let margin_ms = 2 * part.rules.iter().map(BackfillRule::interval_ms).max().unwrap_or(0);
+        let margin_ms = if part.replaced.is_some() { margin_ms.max(STEP_MS_MAX) } else { margin_ms };
         let times = TimeRange::new(range.start - margin_ms, range.end + margin_ms);
         let scope = StoredScope::for_metrics(part.rules.iter().map(BackfillRule::metric), state.version);
         let stored = self.stored.coverage_of(&scope, times).await;
         let stored = stored.map_err(|error| stop("reading which samples the cluster has", &error))?;
-        Ok(EvaluatedPart { range, results, rules, stored })
+        let borders = ReplacementBorders::find(part, &stored, evaluator.external);
+        let mut spool = evaluator.spool.into_inner();
+        if let Some(borders) = &borders {
+            // A former series may need a marker although it has no result.
+            let former = stored.series().filter(|labels| borders.covers(labels));
+            spool.add(0, former.map(|labels| (labels.clone(), Vec::new())).collect())?;
+        }
+        Ok(EvaluatedPart { range, results: spool.finish()?, rules, stored, borders })
     }
 }
 
@@ -117,8 +126,11 @@ impl EvaluatedPart {
         let series = output.by_series().flatten().map(|series| {
             let (labels, last_record) = &self.results.series[series.position.1 as usize];
             let results = self.results.read(*last_record).map_err(MakeError::Spool)?;
-            let missing =
-                find_missing(&results, &self.rules, &self.stored.times_of(labels), self.range, tallies);
+            let stored = self.stored.times_of(labels);
+            let mut missing = find_missing(&results, &self.rules, &stored, self.range, tallies);
+            if let Some(borders) = &self.borders {
+                missing = borders.add_markers(labels, &results, &stored, missing);
+            }
             Ok((labels.clone(), ImportedSeries::Raw(missing)))
         });
         let settings = state.settings.as_ref().expect("only a bootstrapped cluster has members");

@@ -8,9 +8,11 @@ use std::time::Duration;
 use cluster::{ClusterLevel, ControlState, DeleteId, ImportUnit};
 use model::{BlockRange, LabelSet, TimeRange, TimestampMs};
 use promql::ParserOptions;
+use proto::rules::GroupDefaults;
 use ruler::{BackfillRule, RuleSyntax, RulerConfig};
 use server::fatal::FatalError;
 
+use super::{expired, rulers};
 use crate::cli::BackfillFlags;
 use crate::import::ImportTarget;
 use crate::import::units::FORTNIGHT_MS;
@@ -38,6 +40,8 @@ pub(super) struct BackfillPart<'a> {
     pub(super) stage: usize,
     pub(super) rules: &'a [BackfillRule],
     pub(super) unit: ImportUnit,
+    /// The span of the whole backfill, if that is a replacement.
+    pub(super) replaced: Option<BlockRange>,
     now_ms: TimestampMs,
 }
 
@@ -46,6 +50,7 @@ impl BackfillPlan {
         flags: &BackfillFlags,
         target: &ImportTarget,
         state: &ControlState,
+        defaults: Result<GroupDefaults, &str>,
     ) -> Result<Self, FatalError> {
         let needed = ClusterLevel::BACKFILL;
         if state.level < needed {
@@ -54,10 +59,13 @@ impl BackfillPlan {
                 state.level
             )));
         }
-        let stages = load_stages(flags, target, state)?;
+        let stages = load_stages(flags, target, state, defaults)?;
         let now_ms = TimestampMs::now();
         let span = BlockRange { start: flags.start_ms, end: flags.end_ms.unwrap_or(now_ms - RECENT_MS) };
         check_span(span, now_ms, target, state)?;
+        for rule in stages.iter().flatten() {
+            check_inputs(rule, span, now_ms, state)?;
+        }
         let ranges = cut_span(span, flags.part_duration, PARTS_MAX / stages.len(), state)?;
         let definitions: Vec<u64> = stages.iter().flatten().map(BackfillRule::definition).collect();
         let hash =
@@ -79,7 +87,13 @@ impl BackfillPlan {
                     Some(delete) => ImportUnit::replacing(delete, &source, range),
                     None => ImportUnit { source: source.clone(), range },
                 };
-                parts.push(BackfillPart { stage, rules, unit, now_ms: self.now_ms });
+                parts.push(BackfillPart {
+                    stage,
+                    rules,
+                    unit,
+                    replaced: replaced.map(|_| self.span),
+                    now_ms: self.now_ms,
+                });
             }
         }
         parts
@@ -134,27 +148,66 @@ fn load_stages(
     flags: &BackfillFlags,
     target: &ImportTarget,
     state: &ControlState,
+    defaults: Result<GroupDefaults, &str>,
 ) -> Result<Vec<Vec<BackfillRule>>, FatalError> {
     let global = &target.config.global;
-    let config = RulerConfig {
+    let mut config = RulerConfig {
         // The queriers decide which features may be used.
         syntax: RuleSyntax { parser: ParserOptions::everything(), ..RuleSyntax::default() },
         rule_files: flags.rule_files.clone(),
-        evaluation_interval: flags.interval.unwrap_or(Duration::from_millis(global.evaluation_interval_ms)),
+        evaluation_interval: Duration::from_millis(global.evaluation_interval_ms),
         query_offset: Duration::from_millis(global.rule_query_offset_ms),
         norn: Arc::new(target.config.norn.clone()),
         ..RulerConfig::default()
     };
-    if config.evaluation_interval.is_zero() {
-        return Err(FatalError::usage("--evaluation-interval is 0: give the interval of the rulers"));
+    if let Ok(defaults) = defaults {
+        rulers::apply_defaults(defaults, &mut config);
     }
+    config.evaluation_interval = flags.interval.unwrap_or(config.evaluation_interval);
     let leases: Vec<&str> = state.leases.keys().map(String::as_str).collect();
-    let stages = BackfillRule::load_stages(&config, &flags.groups, &leases);
+    let stages =
+        BackfillRule::load_stages(&config, &flags.groups, &leases, |warning| eprintln!("warning: {warning}"));
     let stages = stages.map_err(|error| FatalError::usage(service::chain(&error)))?;
     if stages.is_empty() {
         return Err(FatalError::usage("there is no recording rule: alerting rules have no backfill"));
     }
+    // A file with the default interval may only lack the setting.
+    let is_stated = flags.interval.is_some()
+        || global.evaluation_interval_ms != discovery::Config::default().global.evaluation_interval_ms;
+    if let Err(reason) = defaults
+        && !is_stated
+        && let Some(rule) = stages.iter().flatten().find(|rule| !rule.has_own_interval())
+    {
+        return Err(FatalError::usage(format!(
+            "{rule}: its group has no interval, and {reason}: give --evaluation-interval"
+        )));
+    }
     Ok(stages)
+}
+
+/// Refuses times from which a retention rule may have removed series that a rule reads.
+fn check_inputs(
+    rule: &BackfillRule,
+    span: BlockRange,
+    now_ms: TimestampMs,
+    state: &ControlState,
+) -> Result<(), FatalError> {
+    let Some(retention) = state.catalogue.selector_retention() else { return Ok(()) };
+    let retired = state.shard_ids().map(|shard| state.catalogue.retired_until_ms(shard));
+    let retired_ms = retired.max().unwrap_or(TimestampMs::MIN);
+    for shortest in
+        rule.inputs().filter_map(|selector| expired::find_shortest_rule(&retention.rules, selector))
+    {
+        let oldest_ms = now_ms.saturating_sub(shortest.keep_ms.unwrap_or(i64::MAX)).min(retired_ms);
+        if span.start < oldest_ms {
+            return Err(FatalError::usage(format!(
+                "{rule}: the retention rule {} may have removed its input before {}: begin later, or exclude those series in the expression",
+                shortest.selector_text(),
+                time(oldest_ms)
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses times whose raw samples may be gone: their results would be estimates or nothing, and retention would remove them at once.
@@ -171,7 +224,7 @@ fn check_span(
         return Err(FatalError::usage("--end is in the future: give a time that has passed"));
     }
     let [raw_ms, ..] = target.kept_for(state);
-    let retired = state.shard_ids().map(|shard| state.catalogue.retired_until_ms(shard));
+    let retired = state.shard_ids().map(|shard| expired::find_raw_start(state, shard));
     let oldest_ms = retired.chain(raw_ms.map(|kept_ms| now_ms.saturating_sub(kept_ms))).max();
     match oldest_ms.filter(|oldest_ms| span.start < *oldest_ms) {
         Some(oldest_ms) => Err(FatalError::usage(format!(

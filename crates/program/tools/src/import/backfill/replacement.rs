@@ -159,7 +159,7 @@ async fn visit_series(
     for range in &plan.ranges {
         let coverage = stored.coverage_of(&scope, range.closed()).await;
         let coverage = coverage.map_err(|error| stop("reading which samples the cluster has", &error))?;
-        coverage.into_series().for_each(&mut visit);
+        coverage.series().cloned().for_each(&mut visit);
     }
     Ok(())
 }
