@@ -267,3 +267,49 @@ async fn an_import_fills_what_is_missing_and_names_overlaps_and_gaps() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn the_pieces_of_a_tenant_of_mimir_become_one_series() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let start_ms = (now_ms() / 7_200_000 - 6) * 7_200_000;
+    // Each has every fifth sample, so all are needed. The shards of a split have the same sources, or fewer.
+    let pieces = [
+        (r#"{"__compactor_shard_id__": "1_of_2"}"#, &["x", "y"][..]),
+        (r#"{"__compactor_shard_id__": "3_of_4"}"#, &["x"]),
+        (r#"{"__out_of_order__": "true"}"#, &["z"]),
+        (r#"{"__org_id__": "shop", "__ingester_id__": "1"}"#, &["v"]),
+        ("null", &["w"]),
+    ];
+    for (number, (labels, sources)) in (0..).zip(pieces) {
+        let range = BlockRange::from_ms(start_ms, start_ms + 7_200_000);
+        let mut writer =
+            tsdb::BlockWriter::create(&dir.path().join("shop"), BlockId(number as u128 + 1), range)
+                .expect("writable");
+        let mut samples = Samples::default();
+        (0..20).for_each(|step| samples.push(TimestampMs(start_ms + (5 * step + number) * 15_000), 1.0));
+        writer.add(&LabelSet::from_pairs([("__name__", "orders")]), &samples).expect("writable");
+        let path = writer.finish().expect("writable").dir.join(tsdb::META_FILE);
+        let mut meta: Value = serde_json::from_slice(&fs::read(&path).expect("written")).expect("JSON");
+        meta["thanos"]["labels"] = serde_json::from_str(labels).expect("JSON");
+        meta["compaction"]["sources"] = sources.into();
+        fs::write(path, meta.to_string()).expect("writable");
+    }
+    let port = free_ports(2);
+    let grpc = format!("127.0.0.1:{}", port + 1);
+    let server = NornProcess::standalone(dir.path(), port, &[&format!("--grpc.listen-address={grpc}")]).await;
+    let import = ["import", "tsdb", "shop", "--cluster.address", &grpc];
+    let refusal = norn(&import, dir.path());
+    assert!(
+        !refusal.status.success()
+            && String::from_utf8_lossy(&refusal.stderr).contains("--label tenant_id=shop"),
+        "{refusal:?}"
+    );
+    succeeds(&[&import[..], &["--label=tenant_id=shop"]].concat(), dir.path());
+    let stored = until("the imported series", async || {
+        let stored = server.api().raw("orders{tenant_id='shop'}[2h]", start_ms + 3_600_000).await?;
+        if stored.is_empty() { Err(String::new()) } else { Ok(stored) }
+    })
+    .await;
+    let sizes: Vec<_> = stored.iter().map(|(labels, samples)| (labels.len(), samples.len())).collect();
+    assert_eq!(sizes, [(2, 100)]);
+}

@@ -78,12 +78,18 @@ pub struct TsdbCompaction {
 #[serde(default)]
 pub struct ThanosMeta {
     /// External labels of the sender.
+    #[serde(deserialize_with = "read_labels")]
     pub labels: BTreeMap<String, String>,
     /// How coarse the samples are.
     pub downsample: ThanosDownsample,
     /// The files that were uploaded; old releases list none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<ThanosFile>,
+}
+
+/// Go writes a map that was never filled as `null`.
+fn read_labels<'de, D: serde::Deserializer<'de>>(input: D) -> Result<BTreeMap<String, String>, D::Error> {
+    Ok(Option::deserialize(input)?.unwrap_or_default())
 }
 
 /// One file of a block.

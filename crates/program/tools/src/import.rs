@@ -118,6 +118,9 @@ async fn list(source: &BlockSource, flags: &ImportFlags) -> Result<SourceListing
             "{location}: no block has all labels of --block-label; the external labels there: {sets}"
         )));
     }
+    for found in &listing.found {
+        plan::check_tenant(&found.meta, &flags.labels).map_err(FatalError::usage)?;
+    }
     Ok(listing)
 }
 

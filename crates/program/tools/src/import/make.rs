@@ -15,6 +15,7 @@ use tsdb::{SeriesCursor, SeriesEntry, TsdbBlock, TsdbError};
 use super::aggregates;
 use super::coverage::{ImportOverlap, StoredCoverage};
 use super::outputs::{OutputDivider, OutputPart, SeriesLocation};
+use super::plan::identify_server;
 use super::units::PlannedUnit;
 
 /// Why a unit was not made.
@@ -31,7 +32,7 @@ pub(super) enum MakeError {
 }
 
 /// Which server wrote a series: the external labels of its block, and its own replica labels.
-type Replica<'a> = (Option<&'a BTreeMap<String, String>>, LabelSet);
+type Replica<'a> = (Vec<(&'a String, &'a String)>, LabelSet);
 
 /// A unit with its foreign blocks opened.
 pub(super) struct OpenUnit {
@@ -112,7 +113,7 @@ impl OpenUnit {
             let meta = self.inputs[input].meta();
             let entry = cursors[input].series_at(u64::from(*reference))?;
             let labels = self.planned.labels.for_series(&entry.labels);
-            let external = meta.thanos.as_ref().map(|thanos| &thanos.labels);
+            let external = identify_server(meta);
             let replica = (external, self.planned.labels.replica_of(&entry.labels));
             copies.entry(labels).or_default().push((input, replica, entry));
         }

@@ -9,6 +9,11 @@ use tsdb::TsdbMeta;
 
 /// How many sets of external labels an error lists.
 const LABEL_SETS_DISPLAYED_MAX: usize = 10;
+/// The block label in which Cortex and early releases of Mimir name the tenant.
+const TENANT_LABEL: &str = "__org_id__";
+/// Block labels in which the pieces of one tenant's samples differ in Mimir and Cortex. Only older blocks name the tenant.
+const STORAGE_LABELS: [&str; 5] =
+    [TENANT_LABEL, "__compactor_shard_id__", "__ingester_id__", "__out_of_order__", "__shard_id__"];
 
 /// Returns the units by which releases before 0.3.0 noted the import of a block: one for each window of the cluster.
 pub(super) fn units_before_0_3(meta: &TsdbMeta, window_ms: i64) -> impl Iterator<Item = ImportUnit> {
@@ -55,6 +60,30 @@ fn external_labels(meta: &TsdbMeta) -> BTreeMap<String, String> {
     meta.thanos.as_ref().map(|thanos| thanos.labels.clone()).unwrap_or_default()
 }
 
+/// Returns the labels of the server that scraped a block's samples. Blocks of one server complete one another, while of two servers only
+/// one counts at a time.
+pub(super) fn identify_server(meta: &TsdbMeta) -> Vec<(&String, &String)> {
+    let labels = meta.thanos.iter().flat_map(|thanos| &thanos.labels);
+    labels.filter(|(name, _)| !STORAGE_LABELS.contains(&name.as_str())).collect()
+}
+
+/// Checks that the given labels say what becomes of a block's tenant, since equal series of two tenants would become one.
+///
+/// # Errors
+/// One line with the flags to choose from.
+pub(super) fn check_tenant(meta: &TsdbMeta, given: &[(String, String)]) -> Result<(), String> {
+    let Some(tenant) = external_labels(meta).remove(TENANT_LABEL) else { return Ok(()) };
+    if given.iter().any(|(name, value)| name == TENANT_LABEL || *value == tenant) {
+        return Ok(());
+    }
+    Err(format!(
+        "block {} belongs to the tenant {tenant:?}: keep that as a label with --label tenant_id={}, or drop it with --label {TENANT_LABEL}=; \
+         --block-label {TENANT_LABEL}=NAME chooses one of several tenants",
+        meta.ulid,
+        tenant.escape_debug()
+    ))
+}
+
 /// Returns whether Thanos gave a block all of these external labels.
 pub(super) fn is_of(meta: &TsdbMeta, labels: &[(String, String)]) -> bool {
     let external = external_labels(meta);
@@ -83,6 +112,8 @@ pub(super) struct AddedLabels {
 impl AddedLabels {
     pub(super) fn new(meta: &TsdbMeta, given: &BTreeMap<String, String>, cluster: ExternalLabels) -> Self {
         let mut labels = external_labels(meta);
+        // Such names are internal to the system that wrote the block.
+        labels.retain(|name, _| !name.starts_with("__"));
         labels.extend(given.clone());
         Self { added: LabelSet::from_pairs(labels), cluster }
     }
