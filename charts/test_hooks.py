@@ -27,7 +27,7 @@ class Hooks(unittest.TestCase):
     def test_rule_files_are_named_since_their_volume_has_directories_too(self) -> None:
         release = Release(BUCKET, {"ruleFiles": {"a.yml": {"groups": []}, "b": {"groups": []}}})
         config = release.file("prometheus.yml", "norn-preflight-prometheus")
-        self.assertEqual(config["rule_files"], ["/etc/norn/rules/a.yml", "/etc/norn/rules/b"])
+        self.assertEqual(config["rule_files"], ["/etc/norn/rules/a.yml", "/etc/norn/rules/b", "/etc/norn/config/spokes.yml"])
 
     def test_a_class_is_checked_once_it_should_exist(self) -> None:
         for create in (False, True):

@@ -30,6 +30,13 @@ class Modes(unittest.TestCase):
         self.assertIn("emptyDir", release.mounts("norn-standalone")["/data"])
         self.assertNotIn("rule_selector", release.file("norn.yml")["norn"]["operator"])
 
+    def test_whatever_a_spoke_can_send_to_pages_when_it_is_silent(self) -> None:
+        for values, config in ((BUCKET, ("prometheus.yml", "norn-prometheus")), (preset("single"), ("norn.yml", "norn"))):
+            release = Release(values)
+            self.assertEqual(release.file(*config)["rule_files"], ["/etc/norn/config/spokes.yml"])
+            self.assertEqual(release.file("spokes.yml")["groups"][0]["rules"][0]["alert"], "NornSpokeSilent")
+        self.assertNotIn("rule_files", Release(SPOKE).file("norn.yml"))
+
     def test_a_read_only_pod_keeps_no_volume_and_adds_no_samples(self) -> None:
         release = Release(BUCKET, preset("readonly"), {"doctor": {"enabled": False}})
         self.assertIn("ephemeral", release.mounts("norn-standalone")["/data"])

@@ -56,7 +56,14 @@ const RIGHTS: [(&[&str], &[&str]); 10] = [
     // An import has the role of a compactor, and looks which samples the heads have already.
     (&["querier", "compactor"], &["/norn.store.v1.Store/Select"]),
     // A backfill is an import.
-    (&["compactor"], &["/norn.backfill.v1.Backfill/Evaluate", "/norn.backfill.v1.Backfill/Replace"]),
+    (
+        &["compactor"],
+        &[
+            "/norn.backfill.v1.Backfill/Evaluate",
+            "/norn.backfill.v1.Backfill/Replace",
+            "/norn.rules.v1.Rules/Defaults",
+        ],
+    ),
     // A ruler that has lost the control group asks the others whether they have too.
     (&["querier", "ruler"], &["/norn.rules.v1.Rules/Groups", "/norn.store.v1.Store/Changes"]),
     (

@@ -235,6 +235,7 @@ prefix: {{ . | quote }}
 {{- $rules := list -}}
 {{- /* By name: for images before 0.4.0, a pattern also matches the directories that the kubelet keeps in a ConfigMap's volume. */}}
 {{- range $name, $_ := .Values.ruleFiles }}{{ $rules = append $rules (print "/etc/norn/rules/" $name) }}{{ end -}}
+{{- if include "norn.receives" . }}{{ $rules = append $rules "/etc/norn/config/spokes.yml" }}{{ end -}}
 {{- $own := dict "global" $global "scrape_configs" (concat $jobs (default list $user.scrape_configs)) -}}
 {{- with concat $rules (default list $user.rule_files) }}{{ $_ := set $own "rule_files" . }}{{ end -}}
 {{- /* Here and not in norn.yml: this file is followed without a restart. */}}

@@ -25,6 +25,10 @@ data:
   objstore.yml: |
     {{- include "norn.objstore" $root | nindent 4 }}
   {{- end }}
+  {{- if include "norn.receives" $root }}
+  spokes.yml: |
+    {{- $root.Files.Get "files/spokes.yaml" | trim | nindent 4 }}
+  {{- end }}
   {{- if $values.access }}
   access.yml: |
     {{- include "norn.access" $root | nindent 4 }}

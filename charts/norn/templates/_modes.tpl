@@ -18,6 +18,11 @@ What runs in each mode. A role is a container, a component a workload.
 {{ if or (eq (include "norn.mode" .) "readonly") .Values.recovery.readOnlyBucket }}true{{ end }}
 {{- end }}
 
+{{/* Not empty if spokes can send to it. */}}
+{{- define "norn.receives" -}}
+{{ if and (has (include "norn.mode" .) (list "cluster" "single")) (not (include "norn.isReadOnly" .)) }}true{{ end }}
+{{- end }}
+
 {{/* Not empty if it looks for targets and for resources of prometheus-operator. */}}
 {{- define "norn.discovers" -}}
 {{ if not (has (include "norn.mode" .) (list "hub" "readonly")) }}true{{ end }}

@@ -1,5 +1,5 @@
 # Tests of the chart's alerts, for `norn test rules`. Metrics without `label` and `value` are about all series together.
-rule_files: [../../../charts/norn/files/alerts.yaml]
+rule_files: [../../../charts/norn/files/alerts.yaml, ../../../charts/norn/files/spokes.yaml]
 tests:
   - name: close to a limit
     interval: 1m
@@ -67,3 +67,18 @@ tests:
           - exp_labels: {severity: warning, label: __name__, value: clicks}
             exp_annotations:
               summary: "New series of clicks are refused: it grew most in heads that are almost full, or its labels are too large"
+  - name: one spoke falls silent, and another gets a new pod
+    interval: 1m
+    input_series:
+      - {series: 'prometheus_remote_storage_shards{url="hub",job="norn",container="standalone",cluster="edge",pod="a"}', values: 1x10}
+      - {series: 'up{job="norn",container="standalone",cluster="edge",pod="a"}', values: 1x10}
+      - {series: 'prometheus_remote_storage_shards{url="hub",job="norn",container="standalone",cluster="shop",pod="a"}', values: 1x10}
+      - {series: 'up{job="norn",container="standalone",cluster="shop",pod="a"}', values: 1x10}
+      - {series: 'up{job="norn",container="standalone",cluster="shop",pod="b"}', values: _x12 1x10}
+    alert_rule_test:
+      - {eval_time: 12m, alertname: NornSpokeSilent}
+      - eval_time: 14m
+        alertname: NornSpokeSilent
+        exp_alerts:
+          - exp_labels: {job: norn, container: standalone, cluster: edge, severity: critical}
+            exp_annotations: {summary: "The spoke edge sends nothing: its alerts resolve, and no new one fires"}

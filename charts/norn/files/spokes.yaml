@@ -1,0 +1,13 @@
+# The chart loads this rule wherever samples are stored. A spoke scrapes itself, so its own series show whether anything arrives.
+# It fires before the lookback of five minutes resolves the spoke's other alerts.
+groups:
+  - name: norn-spokes
+    rules:
+      - alert: NornSpokeSilent
+        expr: |
+          group without (instance, pod, remote_name, url) (last_over_time(prometheus_remote_storage_shards{job="norn", container="standalone"}[1d]))
+            unless group without (instance, pod) (last_over_time(up{job="norn", container="standalone"}[3m]))
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The spoke {{ or $labels.cluster $labels.namespace }} sends nothing: its alerts resolve, and no new one fires"
