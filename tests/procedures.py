@@ -22,6 +22,7 @@ import time
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from examples import yaml_blocks
 from tour import HUNG_SECONDS, PROCESS_ROW
@@ -187,7 +188,63 @@ def restore_backup() -> None:
         run(command.replace("BLOCK", block))
 
 
-def start_prometheus() -> None:
+def configure_shop(file: str, *sections: str) -> None:
+    """Writes a configuration that scrapes the shop, and has some of the sections that a move hands over."""
+    optional = {
+        "rule_files": "[rules.yml]",
+        "alerting": '{alertmanagers: [{static_configs: [{targets: ["127.0.0.1:9093"]}]}]}',
+        "remote_write": '[{url: "http://127.0.0.1:9290/api/v1/write", queue_config: {batch_send_deadline: 1s}}]',
+    }
+    Path(file).write_text(
+        "global: {scrape_interval: 1s, evaluation_interval: 1s, external_labels: {site: a}}\n"
+        'scrape_configs: [{job_name: shop, static_configs: [{targets: ["127.0.0.1:9100"]}]}]\n'
+        + "".join(f"{name}: {optional[name]}\n" for name in sections)
+    )
+
+
+def start_receivers() -> dict[int | None, set[str]]:
+    """Starts receivers of remote write and of alerts. Returns the labels of the alerts, by the port of their sender."""
+    alerts: dict[int | None, set[str]] = {}
+
+    class Alertmanager(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            for alert in json.loads(self.rfile.read(int(self.headers["Content-Length"]))):
+                # Norn's own alarms depend on this machine, such as on its free disk space.
+                if not alert["labels"]["alertname"].startswith("Norn"):
+                    labels = json.dumps(alert["labels"], sort_keys=True)
+                    alerts.setdefault(urlsplit(alert["generatorURL"]).port, set()).add(labels)
+            self.send_response(200)
+            self.end_headers()
+
+    threading.Thread(target=HTTPServer(("127.0.0.1", 9093), Alertmanager).serve_forever, daemon=True).start()
+    Path("receiver.yml").write_text("storage: {tsdb: {out_of_order_time_window: 10m}}")
+    flags = "--storage.tsdb.path=receiver-data --web.listen-address=127.0.0.1:9290 --web.enable-remote-write-receiver"
+    start(f"{os.environ['NORN_TEST_PROMETHEUS']} --config.file=receiver.yml {flags}")
+    return alerts
+
+
+def await_series(port: int, query: str) -> None:
+    run(f"curl -s http://127.0.0.1:{port}/api/v1/query --data-urlencode 'query={query}'", '"value"')
+
+
+def switch_over(prometheus: subprocess.Popen[bytes], reload: str, alerts: dict[int | None, set[str]]) -> None:
+    """Follows step 4 of from-prometheus.md."""
+    await_series(9290, "job:orders:total")
+    configure_shop("norn.yml", "rule_files", "alerting")
+    run(reload)
+    until("the alerts of both servers", lambda: {9090, 9190} <= alerts.keys())
+    configure_shop("prometheus.yml", "rule_files")
+    prometheus.send_signal(signal.SIGHUP)
+    run("curl -s http://127.0.0.1:9090/api/v1/status/config", r"\A(?!.*remote_write).*success")
+    await_series(9290, "time() - timestamp(job:orders:total) > 2")
+    configure_shop("norn.yml", "rule_files", "alerting", "remote_write")
+    run(reload)
+    await_series(9290, f"timestamp(job:orders:total) > {time.time() + 3}")
+    await_series(9290, "count(resets(job:orders:total[1h]) == 0) == 1")
+    assert alerts[9090] == alerts[9190] == {'{"alertname": "Open", "site": "a"}'}, alerts
+
+
+def start_prometheus() -> subprocess.Popen[bytes]:
     """Starts a Prometheus that has scraped a shop for three days, and goes on doing so."""
 
     def orders(seconds: float) -> float:
@@ -211,21 +268,19 @@ def start_prometheus() -> None:
     history += [f"up{labels} 1 {at}\n" for at in range(began, now, 60)]
     Path("history.txt").write_text("".join(history) + "# EOF\n")
     run("promtool tsdb create-blocks-from openmetrics --max-block-duration=18h history.txt prometheus-data")
-    Path("prometheus.yml").write_text(
-        "global: {scrape_interval: 1s, evaluation_interval: 1s, external_labels: {site: a}}\n"
-        "rule_files: [rules.yml]\n"
-        'scrape_configs: [{job_name: shop, static_configs: [{targets: ["127.0.0.1:9100"]}]}]\n'
-    )
+    configure_shop("prometheus.yml", "rule_files", "alerting", "remote_write")
     rules = [
-        {"record": "job:orders:rate5m", "expr": "sum by (job) (rate(orders_total[5m]))"},
-        {"alert": "Open", "expr": 'up{job="shop"} == 1'},
+        {"record": "job:orders:increase1h", "expr": "sum by (job) (increase(orders_total[1h]))"},
+        {"record": "job:orders:total", "expr": "sum by (job) (orders_total)"},
+        {"alert": "FewOrders", "expr": "min_over_time(job:orders:increase1h[1d]) < 7000"},
+        {"alert": "Open", "expr": 'sum(up{job="shop"}) == 1', "for": "10s"},
     ]
     Path("rules.yml").write_text(json.dumps({"groups": [{"name": "shop", "rules": rules}]}))
     panel = {"title": "Orders", "targets": [{"expr": 'increase(orders_total{job=~"$job"}[2d])'}]}
     Path("dashboards").mkdir()
     Path("dashboards/shop.json").write_text(json.dumps({"title": "Shop", "panels": [panel]}))
     flags = "--storage.tsdb.path=prometheus-data --web.listen-address=127.0.0.1:9090 --web.enable-admin-api"
-    start(f"{os.environ['NORN_TEST_PROMETHEUS']} --config.file=prometheus.yml {flags}")
+    return start(f"{os.environ['NORN_TEST_PROMETHEUS']} --config.file=prometheus.yml {flags}")
 
 
 def start_minio() -> None:
@@ -244,24 +299,35 @@ def start_minio() -> None:
 def move_from_prometheus() -> None:
     """Follows from-prometheus.md and from-one-process.md, and then loses an ingester. Prometheus stays, as the reference."""
     page = "operations/from-prometheus.md"
-    start_prometheus()
+    alerts = start_receivers()
+    prometheus = start_prometheus()
     start_minio()
-    shutil.copy("prometheus.yml", "norn.yml")
+    configure_shop("norn.yml")
     check, standalone = commands(page, "1. Run beside it")
     run(check)
     server = start(standalone)
-    (compare,) = commands(page, "3. Check the answers")
+    backfill, reload, compare = commands(page, "3. Check the answers")
     run(f"{compare} --skip=targets,rules,metrics,alerts,answers; test $? = 1", "The history of NEW begins later")
 
     dry_run, importing, snapshot = commands(page, "2. Import the history")
     for command in (dry_run, importing):
         run(command.replace("/var/lib/prometheus/data", "prometheus-data"))
-    # Each check has compared something, and all three queries have answers.
-    all_same = r"targets +1 .*rules +2 .*metrics +[1-9].*alerts +1 .*history +1 .*answers +3 +0 +0.*No difference"
+
+    def import_snapshot() -> None:
+        name = json.loads(run(snapshot, "success"))["data"]["name"]
+        run(importing.replace("/var/lib/prometheus/data", f"prometheus-data/snapshots/{name}") + " 2>&1", r"\A(?!.*gap)")
+
+    await_series(9090, "job:orders:total")
+    import_snapshot()
+    run(backfill)
+    configure_shop("norn.yml", "rule_files")
+    run(reload)
+    # Each check has compared something, the alert fires in both, and only FewOrders has no answer.
+    all_same = r"targets +1 .*rules +4 .*metrics +[1-9].*alerts +1 .*history +1 .*answers +4 +0 +1.*No difference"
     run(compare, all_same)
-    last_import = importing.replace("/var/lib/prometheus/data", "prometheus-data/snapshots/")
-    name = json.loads(run(snapshot, "success"))["data"]["name"]
-    run(last_import.replace("snapshots/", f"snapshots/{name}") + " 2>&1", r"\A(?!.*gap)")
+    switch_over(prometheus, reload, alerts)
+    import_snapshot()
+    await_series(9190, "min_over_time(job:orders:increase1h[1d]) > 7000")
 
     doctor, copy, recover, cluster, shards = commands("operations/from-one-process.md", "Move the data")
     run(doctor)
