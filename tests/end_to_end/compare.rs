@@ -13,7 +13,7 @@ use crate::harness::{
 
 /// `FIRST` and `SECOND` are the addresses of the targets.
 const JOBS: &str = "
-global: {scrape_interval: 1s, evaluation_interval: 1s, external_labels: {site: SITE}}
+global: {scrape_interval: 1s, evaluation_interval: 1s, external_labels: {site: eu}}
 rule_files: [rules.yml]
 scrape_configs:
   - {job_name: forgotten, static_configs: [{targets: [FIRST]}]}
@@ -23,6 +23,7 @@ scrape_configs:
   - {job_name: reached, metrics_path: /metrics, static_configs: [{targets: [FIRST]}]}
   - {job_name: often, scrape_interval: 1s, static_configs: [{targets: [FIRST]}]}
   - {job_name: whole, static_configs: [{targets: [FIRST]}]}
+  - {job_name: probed, params: {module: [a]}, static_configs: [{targets: [FIRST]}]}
   - {job_name: detailed, static_configs: [{targets: [FIRST]}]}
 ";
 
@@ -34,11 +35,32 @@ groups:
       - {record: 'job:up:sum', expr: 'sum by (job) (up)'}
       - {alert: Full, expr: 'disk_used{job=\"whole\"} > 0.5', labels: {severity: page}}
       - {alert: Slow, expr: 'vector(1)', for: 1s}
-      - {alert: Never, expr: 'no_such_metric > 0'}
+      - {alert: Never, expr: 'no_such_metric > 0', annotations: {summary: Never}}
+  - name: more
+    rules:
+      - {record: 'job:up:share', expr: 'sum by (job) (up) / job:up:sum'}
+      - {record: age, expr: 'time() - timestamp(up{job=\"single\"})'}
 ";
 
 /// What is replaced in the two files, and the cause and the words with which it must be reported.
-const MISTAKES: [(&str, &str, &str, &str); 10] = [
+const MISTAKES: [(&str, &str, &str, &str); 17] = [
+    ("site: eu", "site: ue", "external_labels_differ", "external label site"),
+    ("rule_files:", "norn: {storage: {retention_time: 2d}}\nrule_files:", "retention_shorter", "2d in NEW"),
+    (", annotations: {summary: Never}", "", "rule_differs", "lacks the annotation summary"),
+    ("name: more", "name: more\n    interval: 2s", "rule_interval_differs", "every 2s in NEW"),
+    (
+        "- {alert: Never",
+        "- {alert: Never, expr: other}\n      - {alert: Never",
+        "rule_doubled",
+        "also has other",
+    ),
+    (
+        "- {record: age",
+        "- {record: 'job:up:share', expr: 'sum by (job) (up) / job:up:sum'}\n      - {record: age",
+        "rule_doubled",
+        "2 times",
+    ),
+    ("module: [a]", "module: [b]", "scrape_differs", "parameter module"),
     ("  - {job_name: forgotten", "#", "job_missing", "job forgotten"),
     ("[FIRST, SECOND]", "[FIRST]", "target_missing", "job pair"),
     (
@@ -92,9 +114,8 @@ fn configure(dir: &Path, setup: Setup, targets: &[ScrapeTarget; 2]) -> String {
     }
     fs::create_dir(dir).expect("a directory");
     fs::write(dir.join("rules.yml"), rules).expect("a file");
-    let site = dir.file_name().expect("a name").to_string_lossy();
     let [first, second] = targets.each_ref().map(|target| format!("'{}'", target.address));
-    jobs.replace("SITE", &site).replace("FIRST", &first).replace("SECOND", &second)
+    jobs.replace("FIRST", &first).replace("SECOND", &second)
 }
 
 /// Pushes 50 minutes of history that end at `end_ms`, which all servers still accept beside their scrapes.
@@ -126,7 +147,7 @@ async fn compare(dir: &Path, old: &str, new: &str, output: &str) -> (Option<i32>
         "--range=8s",
         "--history=1d",
         "--queries=queries.txt",
-        "--dashboards=.",
+        "--dashboards=dashboards",
         "--output",
         output,
     ]);
@@ -149,10 +170,18 @@ async fn a_right_move_passes_and_each_mistake_is_found() {
     let dir = dir.path();
     let text = "disk_used{device=\"sda\"} 0.9\n";
     let targets = [ScrapeTarget::start(text).await, ScrapeTarget::start(text).await];
-    fs::write(dir.join("queries.txt"), "# A comment.\nprice\ntopk(1, up)\nasked_total\n").expect("a file");
-    let panel = json!({"title": "Targets", "targets": [{"expr": "count by (job) (up{job=\"pair\", instance=~\"$host\"})"}]});
-    fs::write(dir.join("shop.json"), json!({"title": "Shop", "panels": [panel]}).to_string())
+    fs::write(dir.join("queries.txt"), "# A comment.\nprice\ntopk(1, up)\nasked_total\nscalar(up)\n")
         .expect("a file");
+    let panel = json!({"title": "Targets", "targets": [{"expr": "count by (job) (up{job=\"pair\", instance=~\"$host\"})"}]});
+    let panels =
+        json!([panel, {"libraryPanel": {"uid": "1", "name": "Lost"}}, {"libraryPanel": {"uid": "2"}}]);
+    fs::create_dir_all(dir.join("dashboards/team")).expect("a directory");
+    for (name, content) in [
+        ("team/SHOP.JSON", json!({"title": "Shop", "panels": panels})),
+        ("library.json", json!({"result": {"uid": "2", "model": {"targets": [{"expr": "price"}]}}})),
+    ] {
+        fs::write(dir.join("dashboards").join(name), content.to_string()).expect("a file");
+    }
     let home = dir.join("old");
     let (_prometheus, old) = prometheus_with(&configure(&home, Setup::Right, &targets), "", &home).await;
     let right = start_norn(&dir.join("right"), Setup::Right, &targets).await;
@@ -167,13 +196,16 @@ async fn a_right_move_passes_and_each_mistake_is_found() {
     let report = until("a comparison of everything, without a difference", async || {
         let (code, text) = compare(dir, &old, &right.address, "json").await;
         let report: Value = serde_json::from_str(&text).expect(&text);
-        let counts = [("targets", 9), ("rules", 5), ("alerts", 2), ("history", 10), ("answers", 8)];
+        let counts =
+            [("settings", 4), ("targets", 10), ("rules", 7), ("alerts", 2), ("history", 11), ("answers", 10)];
         let is_whole = counts.iter().all(|(check, same)| report["checks"][check]["same"] == *same);
         if code == Some(0) && is_whole && report["causes"] == json!([]) { Ok(report) } else { Err(text) }
     })
     .await;
-    let empty = json!({"check": "answers", "subject": "rule Never", "detail": "empty on both sides"});
-    assert_eq!(report["not_compared"], json!([empty]));
+    let left_out: Vec<&Value> =
+        report["not_compared"].as_array().into_iter().flatten().map(|line| &line["subject"]).collect();
+    assert_eq!(left_out, ["Shop / Lost", "rule Never", "scalar(up)"]);
+    assert_eq!(report["files"]["queries.txt"], json!({"queries": 4, "compared": 3}));
 
     let findings = MISTAKES.map(|(_, _, cause, words)| (cause, words));
     until("all mistakes", async || {

@@ -67,7 +67,7 @@ pub use text::{decode, read_text};
 pub use tracing::{TracingConfig, TracingProtocol};
 pub use unused::parse_without;
 pub use web::WebConfig;
-pub use yaml::{YamlTree, read_yaml};
+pub use yaml::{YamlTree, read_yaml, read_yaml_documents};
 
 use crate::check::{ConfigErrors, KeyPath};
 use crate::schema::{Redact, Section};

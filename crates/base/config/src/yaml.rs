@@ -131,6 +131,20 @@ pub fn read_file<T: YamlValue + Default>(
 pub fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<Option<T>, ConfigError> {
     let document = YamlDocument::first(text);
     misplaced(&document.text, FileKind::Other).map_or(Ok(()), Err)?;
+    read_document(&document)
+}
+
+/// Reads all documents of a file that are not empty, which may be Kubernetes resources.
+///
+/// # Errors
+/// As [`read_yaml`].
+pub fn read_yaml_documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, ConfigError> {
+    let documents =
+        std::iter::successors(Some(YamlDocument::first(text)), |document| document.find_next(text));
+    documents.filter_map(|document| read_document(&document).transpose()).collect()
+}
+
+fn read_document<T: DeserializeOwned>(document: &YamlDocument<'_>) -> Result<Option<T>, ConfigError> {
     let mut file = None;
     read_leniently(&document.text, &mut |deserializer| {
         file = Option::deserialize(deserializer)?;

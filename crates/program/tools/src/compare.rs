@@ -1,8 +1,8 @@
 //! `norn compare`: shows whether one server with Prometheus's API can replace another. It only reads.
 //!
 //! 1. [`servers`] sends each request to both, and takes the external labels off the results.
-//! 2. The checks run from causes to effects: [`targets`], [`rules`], [`metrics`], [`alerts`], [`history`], and the [`answers`] to
-//!    the rules' expressions and to the user's [`queries`].
+//! 2. The checks run from causes to effects: [`settings`], [`targets`], [`rules`], [`metrics`], [`alerts`], [`history`], and the [`answers`] to
+//!    the rules' expressions and to the user's [`queries`] and [`dashboards`].
 //! 3. [`report`] files each difference under its likely cause. A difference in a job or a metric that an earlier check has blamed
 //!    goes to that check's cause, so one mistake makes one group.
 //!
@@ -11,6 +11,7 @@
 
 mod alerts;
 mod answers;
+mod dashboards;
 mod history;
 mod metrics;
 mod mismatch;
@@ -18,6 +19,7 @@ mod queries;
 mod report;
 mod rules;
 mod servers;
+mod settings;
 mod targets;
 
 use std::time::Duration;
@@ -72,7 +74,8 @@ impl Comparison<'_> {
 /// # Errors
 /// Exit code 1 if the servers differ; 2 if the input is invalid, or the comparison is incomplete.
 pub(crate) fn run(flags: &CompareFlags) -> Result<(), FatalError> {
-    let queries = queries::read_all(flags)?;
+    let mut report = ComparisonReport::default();
+    let queries = queries::read_all(flags, &mut report)?;
     crate::tools::print(async |out| {
         let servers = ServerPair::connect(flags).await?;
         let comparison = Comparison {
@@ -80,7 +83,7 @@ pub(crate) fn run(flags: &CompareFlags) -> Result<(), FatalError> {
             servers,
             grid: grid_of_answers(flags.range, STEP_MS_MIN, TimestampMs::now()),
         };
-        let report = Box::pin(run_checks(comparison, queries)).await;
+        let report = Box::pin(run_checks(comparison, queries, report)).await;
         // A closed pipe must not turn a difference into success.
         let printed = match flags.output {
             OutputFormat::Json => print_json(out, &report.to_json()),
@@ -103,10 +106,16 @@ fn grid_of_answers(range: Duration, scrape_interval_ms: i64, now_ms: TimestampMs
     StepGrid { start_ms: end_ms - steps * step_ms, end_ms, step_ms }
 }
 
-async fn run_checks(mut comparison: Comparison<'_>, mut queries: Vec<ComparedQuery>) -> ComparisonReport {
+async fn run_checks(
+    mut comparison: Comparison<'_>,
+    mut queries: Vec<ComparedQuery>,
+    mut report: ComparisonReport,
+) -> ComparisonReport {
     let flags = comparison.flags;
     let runs = |check| !flags.skipped.contains(&check);
-    let mut report = ComparisonReport::default();
+    if runs(CompareCheck::Settings) {
+        settings::compare(&comparison, &mut report);
+    }
     if runs(CompareCheck::Targets)
         && let Some(interval_ms) = targets::compare(&comparison, &mut report).await
     {

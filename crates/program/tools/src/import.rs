@@ -48,6 +48,7 @@ use source::{BlockSource, SourceListing};
 use stored::StoredSamples;
 use transfer::{Destination, UnitTransfer};
 use work::ImportWork;
+pub(crate) use work::USUAL_REPLICA_LABELS;
 
 /// Imports what the flags name.
 ///

@@ -16,6 +16,15 @@ pub(crate) struct YamlDocument<'a> {
 impl<'a> YamlDocument<'a> {
     /// Finds the first non-empty document of a text.
     pub(crate) fn first(text: &'a str) -> Self {
+        Self::from_line(text, 1)
+    }
+
+    /// Finds the next non-empty document of the same text.
+    pub(crate) fn find_next(&self, text: &'a str) -> Option<Self> {
+        self.ignored_from.map(|line| Self::from_line(text, line))
+    }
+
+    fn from_line(text: &'a str, first_line: usize) -> Self {
         let mut starts = vec![(0, 1)];
         let mut at = 0;
         for (index, line) in text.split_inclusive('\n').enumerate() {
@@ -26,13 +35,14 @@ impl<'a> YamlDocument<'a> {
         }
         let ends = starts.iter().skip(1).map(|(start, _)| *start).chain([text.len()]);
         let parts = starts.iter().zip(ends).enumerate();
-        let mut documents = parts.filter(|(_, ((start, _), end))| says_something(&text[*start..*end]));
+        let mut documents = parts
+            .filter(|(_, ((start, line), end))| *line >= first_line && says_something(&text[*start..*end]));
         let first = documents.next();
         let ignored_from = documents.next().map(|(_, ((_, line), _))| *line);
         let text = match first {
             None => Cow::Borrowed(""),
             // Only directives and comments precede the first marker.
-            Some((0 | 1, (_, end))) => Cow::Borrowed(&text[..end]),
+            Some((0 | 1, (_, end))) if first_line == 1 => Cow::Borrowed(&text[..end]),
             Some((_, ((start, line), end))) => Cow::Owned("\n".repeat(line - 1) + &text[*start..end]),
         };
         Self { text, ignored_from }

@@ -13,6 +13,8 @@ use super::OutputFormat;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum CompareCheck {
+    /// The external labels, the retention, the lookback and the offset of rules.
+    Settings,
     /// The targets with their labels, health and scrape interval.
     Targets,
     /// The rules with their definitions and health.
@@ -42,16 +44,19 @@ pub struct CompareFlags {
     /// HTTP client configuration for NEW, in promtool's format
     #[arg(long = "new.http.config.file", value_name = "FILE")]
     pub(crate) new_http_file: Option<PathBuf>,
-    /// File with one query per line; repeatable
+    /// File of queries, each beginning on a new line; repeatable
     #[arg(long = "queries", value_name = "FILE")]
     pub(crate) query_files: Vec<PathBuf>,
-    /// A Grafana dashboard as JSON, or a directory of them; repeatable
+    /// A file of Grafana dashboards as JSON or YAML, or a directory tree of them; repeatable
     #[arg(long = "dashboards", value_name = "PATH")]
     pub(crate) dashboards: Vec<PathBuf>,
     /// Value of a variable in queries and dashboards; repeatable
     #[arg(long = "var", value_name = "NAME=VALUE", value_parser = parse_variable)]
     pub(crate) variables: Vec<(String, String)>,
-    /// Label to leave out on both sides, besides the external labels that the servers report; repeatable
+    /// Send queries and dashboards with as_cluster, as a data source for one cluster does
+    #[arg(long = "as-cluster")]
+    pub(crate) as_cluster: bool,
+    /// Label to leave out on both sides, also an external label that is meant to differ; repeatable
     #[arg(long = "ignore-label", value_name = "NAME")]
     pub(crate) ignored_labels: Vec<String>,
     /// How far back answers are compared, in up to 60 steps of at least a scrape interval

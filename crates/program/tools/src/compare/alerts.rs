@@ -56,6 +56,17 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
             alert.active_since_ms().is_some_and(|since_ms| since_ms > comparison.recent().start_ms.0);
         match (alerts.old.get(labels), alerts.new.get(labels)) {
             (Some(old), Some(new)) if old.is_firing() && new.is_firing() => report.add_same(Alerts, 1),
+            (Some(old), Some(new))
+                if old.is_firing()
+                    && new.active_since_ms()
+                        > old.active_since_ms().map(|ms| ms + comparison.recent().step_ms) =>
+            {
+                report.add_unknown(
+                    Alerts,
+                    &subject,
+                    "still pending in NEW, so a switch would resolve it: wait for its `for`",
+                );
+            }
             (Some(_), Some(_)) => report.add_not_compared(Alerts, &subject, "still pending on one side"),
             _ if is_new => report.add_not_compared(Alerts, &subject, "it has just begun on one side"),
             (Some(_), None) => {

@@ -31,13 +31,7 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
     let history_ms = match comparison.flags.history {
         Some(history) => history.as_millis() as u64,
         // Prometheus deletes whole blocks, so it has somewhat more than its retention. Nobody expects that part to move.
-        None => comparison
-            .servers
-            .old_retention_ms()
-            .await
-            .filter(|ms| *ms > 0)
-            .unwrap_or(u64::MAX)
-            .min(HISTORY_MS_MAX),
+        None => comparison.servers.settings.old.retention_ms.unwrap_or(u64::MAX).min(HISTORY_MS_MAX),
     };
     let query = &format!("count by (job) ({})", comparison.flags.history_selector);
     let grids = split_into_requests(comparison.grid.end_ms, history_ms as i64);

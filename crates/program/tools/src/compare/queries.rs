@@ -3,16 +3,18 @@
 //! A variable has the value of `--var`. Without one, a matcher that uses it is left out, as if the viewer had chosen "All".
 //! Elsewhere in a query it has the value that was saved with the dashboard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use promql::ParserOptions;
 use promql::ast::NodeKind;
-use serde_json::Value;
 use server::fatal::FatalError;
 
+use super::dashboards::{self, Dashboard};
+use super::report::{ComparisonReport, FileTally};
+use super::servers::QueryView;
+use crate::cli::CompareCheck::Answers;
 use crate::cli::CompareFlags;
 
 /// Grafana's own variables. A window of five minutes has samples at all usual scrape intervals.
@@ -28,7 +30,7 @@ const BUILT_IN_VARIABLES: [(&str, &str); 7] = [
 /// Stands for a variable in a matcher until the query is parsed.
 const ANY_VALUE: &str = "__norn_any_value__";
 
-type Variables = BTreeMap<String, String>;
+pub(super) type Variables = BTreeMap<String, String>;
 
 /// A query whose answers are compared.
 #[derive(Debug)]
@@ -36,88 +38,103 @@ pub(super) struct ComparedQuery {
     /// Where it comes from, for people.
     pub(super) origin: String,
     pub(super) text: String,
+    pub(super) view: QueryView,
+    /// The path of the user's file that has it; `None` for a rule.
+    pub(super) file: Option<String>,
 }
 
-/// Reads the files of `--queries` and `--dashboards`.
-pub(super) fn read_all(flags: &CompareFlags) -> Result<Vec<ComparedQuery>, FatalError> {
+/// Reads the files of `--queries` and `--dashboards`, and reports what each gave.
+pub(super) fn read_all(
+    flags: &CompareFlags,
+    report: &mut ComparisonReport,
+) -> Result<Vec<ComparedQuery>, FatalError> {
     let built_in = BUILT_IN_VARIABLES.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let given: Variables = built_in.into_iter().chain(flags.variables.iter().cloned()).collect();
+    let view = if flags.as_cluster { QueryView::AsCluster } else { QueryView::Plain };
+    let files = read_files(flags, report)?;
+    let known_panels: BTreeSet<&String> =
+        files.values().flatten().flat_map(|dashboard| &dashboard.defined_uids).collect();
     let mut queries = Vec::new();
-    for file in &flags.query_files {
-        let text = config::read_text(file).map_err(|error| cannot_read(file, error))?;
-        for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            queries.push(ComparedQuery {
-                origin: line.to_owned(),
-                text: fill_variables(line, &given, &Variables::new()),
-            });
-        }
-    }
-    for path in &flags.dashboards {
+    for (file, dashboards) in &files {
         let count_before = queries.len();
-        for file in list_dashboards(path)? {
-            let text = config::read_text(&file).map_err(|error| cannot_read(&file, error))?;
-            let dashboard = serde_json::from_str(&text).map_err(|error| cannot_read(&file, error))?;
-            queries.extend(read_dashboard(&dashboard, &given));
+        for dashboard in dashboards {
+            if dashboard.queries.is_empty() && dashboard.library_panels.is_empty() {
+                report.add_not_compared(
+                    Answers,
+                    format!("{file} {}", dashboard.title).trim_end(),
+                    "it has no query of PromQL",
+                );
+            }
+            for (_, name) in dashboard.library_panels.iter().filter(|(uid, _)| !known_panels.contains(uid)) {
+                report.add_not_compared(
+                    Answers,
+                    &format!("{} / {name}", dashboard.title),
+                    "no file has this library panel: export it too",
+                );
+            }
+            for (origin, text) in &dashboard.queries {
+                let text = fill_variables(text, &given, &dashboard.saved);
+                queries.push(ComparedQuery { origin: origin.clone(), text, view, file: Some(file.clone()) });
+            }
         }
-        if queries.len() == count_before {
-            return Err(cannot_read(path, "no dashboard with a query of PromQL"));
-        }
+        report.files.insert(file.clone(), FileTally { queries: queries.len() - count_before, compared: 0 });
     }
     Ok(queries)
 }
 
-fn cannot_read(path: &Path, error: impl Display) -> FatalError {
-    FatalError::usage(format!("{}: {error}", path.display()))
-}
-
-fn list_dashboards(path: &Path) -> Result<Vec<PathBuf>, FatalError> {
-    if !path.is_dir() {
-        return Ok(vec![path.to_owned()]);
+/// Returns the content of each file by its path. A file of queries counts as one dashboard.
+fn read_files(
+    flags: &CompareFlags,
+    report: &mut ComparisonReport,
+) -> Result<BTreeMap<String, Vec<Dashboard>>, FatalError> {
+    let mut files = BTreeMap::new();
+    for file in &flags.query_files {
+        let text = config::read_text(file).map_err(|error| cannot_read(file, error))?;
+        let queries = split_queries(&text).into_iter().map(|query| (query.clone(), query)).collect();
+        files.insert(file.display().to_string(), vec![Dashboard { queries, ..Dashboard::default() }]);
     }
-    let entries = fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let mut files: Vec<PathBuf> =
-        entries.map_err(|error| cannot_read(path, error))?.iter().map(fs::DirEntry::path).collect();
-    files.retain(|file| file.extension().is_some_and(|extension| extension == "json"));
-    files.sort();
+    for path in &flags.dashboards {
+        let mut has_query = false;
+        for file in dashboards::list_files(path).map_err(|error| cannot_read(path, error))? {
+            let name = file.display().to_string();
+            if file != *path && !dashboards::has_known_extension(&file) {
+                report.add_not_compared(Answers, &name, "only JSON and YAML are read");
+                continue;
+            }
+            let text = config::read_text(&file).map_err(|error| cannot_read(&file, error))?;
+            let found =
+                dashboards::parse_file(&text).map_err(|error| cannot_read(&file, format!("{error:#}")))?;
+            has_query |= found.iter().any(|dashboard| !dashboard.queries.is_empty());
+            files.insert(name, found);
+        }
+        if !has_query {
+            return Err(cannot_read(path, "no dashboard with a query of PromQL"));
+        }
+    }
     Ok(files)
 }
 
-fn read_dashboard(file: &Value, given: &Variables) -> Vec<ComparedQuery> {
-    // Grafana's API wraps the dashboard, and its export does not.
-    let dashboard = file.get("dashboard").unwrap_or(file);
-    let mut saved = Variables::new();
-    for variable in dashboard["templating"]["list"].as_array().into_iter().flatten() {
-        let current = &variable["current"]["value"];
-        if let (Some(name), Some(value)) =
-            (variable["name"].as_str(), current.as_str().or(current[0].as_str()))
-        {
-            // An interval that is set to "auto" names another variable.
-            saved.insert(name.to_owned(), if value.starts_with("$__auto") { "5m" } else { value }.to_owned());
+/// Splits a text into queries. A line continues the one before if a bracket is open, or an operator is between them.
+fn split_queries(text: &str) -> Vec<String> {
+    const WORDS: [&str; 8] = ["-", "and", "or", "unless", "by", "without", "group_left", "group_right"];
+    const SIGNS: [char; 9] = ['+', '*', '/', '%', '^', '<', '>', '=', '!'];
+    let is_operator = |word: Option<&str>| word.is_some_and(|word| WORDS.contains(&word));
+    let mut queries: Vec<String> = Vec::new();
+    for line in text.lines().map(|line| scan(line).code.trim()).filter(|line| !line.is_empty()) {
+        let continues = line.starts_with(SIGNS) || is_operator(line.split([' ', '(']).next());
+        let is_open = |query: &str| {
+            scan(query).open_brackets > 0 || query.ends_with(SIGNS) || is_operator(query.rsplit(' ').next())
+        };
+        match queries.last_mut().filter(|query| continues || is_open(query)) {
+            Some(query) => query.extend([" ", line]),
+            None => queries.push(line.to_owned()),
         }
     }
-    let mut expressions = Vec::new();
-    collect_expressions(dashboard, "", &mut expressions);
-    let title = dashboard["title"].as_str().unwrap_or("dashboard");
-    let queries = expressions.into_iter().map(|(panel, text)| ComparedQuery {
-        origin: format!("{title} / {panel}"),
-        text: fill_variables(text, given, &saved),
-    });
-    queries.collect()
+    queries
 }
 
-/// Finds each `expr` with the nearest title above it. Panels nest differently in each version of Grafana.
-fn collect_expressions<'a>(value: &'a Value, title: &'a str, expressions: &mut Vec<(&'a str, &'a str)>) {
-    match value {
-        Value::Array(items) => items.iter().for_each(|item| collect_expressions(item, title, expressions)),
-        Value::Object(members) if value["hide"] != true && value["datasource"]["type"] != "loki" => {
-            let title = value["title"].as_str().unwrap_or(title);
-            expressions.extend(
-                value["expr"].as_str().filter(|text| !text.trim().is_empty()).map(|text| (title, text)),
-            );
-            members.values().for_each(|member| collect_expressions(member, title, expressions));
-        }
-        _ => {}
-    }
+fn cannot_read(path: &Path, error: impl Display) -> FatalError {
+    FatalError::usage(format!("{}: {error}", path.display()))
 }
 
 /// Replaces `$name`, `${name}`, `${name:format}` and `[[name]]`. What has no value stays, and the servers refuse it.
@@ -129,7 +146,7 @@ fn fill_variables(query: &str, given: &Variables, saved: &Variables) -> String {
         let value = match given.get(name) {
             _ if name.is_empty() => None,
             Some(value) => Some(value.as_str()),
-            None if is_in_matcher(&text) => Some(ANY_VALUE),
+            None if scan(&text).is_in_matcher => Some(ANY_VALUE),
             None => saved.get(name).map(String::as_str),
         };
         text.push_str(value.unwrap_or(&rest[..length]));
@@ -149,21 +166,46 @@ fn parse_variable(text: &str) -> Option<(&str, usize)> {
     name.starts_with(|c: char| !c.is_ascii_digit()).then_some((name, start + length))
 }
 
-/// Returns whether the start of a query ends in a string between braces.
-fn is_in_matcher(start: &str) -> bool {
+/// Where the start of a query ends.
+struct QueryStart<'a> {
+    /// The text before its first comment.
+    code: &'a str,
+    open_brackets: i32,
+    /// Whether it ends in a string between braces.
+    is_in_matcher: bool,
+}
+
+fn scan(start: &str) -> QueryStart<'_> {
+    let mut code_bytes = start.len();
+    let mut open_brackets = 0;
     let mut is_in_braces = false;
     let mut open_quote = None;
-    let mut characters = start.chars();
-    while let Some(character) = characters.next() {
+    let mut characters = start.char_indices();
+    while let Some((at, character)) = characters.next() {
         match (open_quote, character) {
             (None, '"' | '\'' | '`') => open_quote = Some(character),
-            (None, '{' | '}') => is_in_braces = character == '{',
+            (None, '#') => {
+                code_bytes = code_bytes.min(at);
+                characters.find(|(_, next)| *next == '\n');
+            }
+            (None, '{' | '(' | '[') => {
+                open_brackets += 1;
+                is_in_braces |= character == '{';
+            }
+            (None, '}' | ')' | ']') => {
+                open_brackets -= 1;
+                is_in_braces &= character != '}';
+            }
             (Some('"' | '\''), '\\') => _ = characters.next(),
             (Some(quote), _) if quote == character => open_quote = None,
             _ => {}
         }
     }
-    is_in_braces && open_quote.is_some()
+    QueryStart {
+        code: &start[..code_bytes],
+        open_brackets,
+        is_in_matcher: is_in_braces && open_quote.is_some(),
+    }
 }
 
 /// Leaves out the matchers whose variables have no value.
@@ -182,8 +224,6 @@ fn drop_open_matchers(query: String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -206,17 +246,8 @@ mod tests {
     }
 
     #[test]
-    fn a_dashboard_gives_the_visible_queries_of_all_its_panels() {
-        let dashboard = json!({"dashboard": {
-            "title": "Shop",
-            "templating": {"list": [{"name": "window", "current": {"value": "$__auto_interval_window"}}]},
-            "panels": [
-                {"title": "Row", "panels": [{"title": "Orders", "targets": [{"expr": "rate(a[$window])"}, {"expr": "b", "hide": true}]}]},
-                {"title": "Logs", "datasource": {"type": "loki"}, "targets": [{"expr": "{c=\"d\"}"}]},
-            ],
-        }});
-        let queries = read_dashboard(&dashboard, &Variables::new());
-        let queries: Vec<_> = queries.iter().map(|query| (&*query.origin, &*query.text)).collect();
-        assert_eq!(queries, [("Shop / Orders", "rate(a[5m])")]);
+    fn a_query_may_have_several_lines() {
+        let text = "# Mine.\nsum( # don't\n  a{b='#('}\n)\n/\nc\n  order\nor d\n-e\n";
+        assert_eq!(split_queries(text), ["sum( a{b='#('} ) / c", "order or d", "-e"]);
     }
 }

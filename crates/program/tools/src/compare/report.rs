@@ -1,6 +1,6 @@
 //! What a comparison found: differences by their likely cause, and what could not be compared.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use clap::ValueEnum as _;
@@ -24,16 +24,25 @@ pub(super) enum Cause {
     TargetMissing,
     TargetDown,
     SeriesMissing,
+    RetentionShorter,
     RuleMissing,
     RuleFails,
     RuleDiffers,
+    RuleDoubled,
+    ExternalLabelsDiffer,
     AlertsDiffer,
     HistoryHole,
     HistoryShort,
     LabelsDiffer,
     SeriesAdded,
+    TargetDoubled,
+    ScrapeDiffers,
     RequestFails,
     IntervalDiffers,
+    RuleIntervalDiffers,
+    SettingDiffers,
+    NeedsAsCluster,
+    RecordedDiffers,
     AnswersDiffer,
     /// The only one that does not count against the move.
     OnlyInNew,
@@ -61,7 +70,26 @@ impl Cause {
             }
             Self::RequestFails => "NEW fails where OLD answers: check its limits and feature flags",
             Self::IntervalDiffers => "Scrape intervals differ: check global.scrape_interval and the jobs",
-            Self::AnswersDiffer => "Answers differ: both servers need samples for all of --range",
+            Self::AnswersDiffer => {
+                "Answers differ: import what NEW lacks of --range and of their windows, or shorten --range"
+            }
+            Self::RetentionShorter => "NEW keeps samples for less time: raise its retention",
+            Self::RuleDoubled => "NEW has more rules of one name: remove the surplus from its rule files",
+            Self::ExternalLabelsDiffer => {
+                "External labels differ, so alerts would page again: copy global.external_labels, or give --ignore-label"
+            }
+            Self::TargetDoubled => "NEW scrapes targets twice, which sums will count: remove one of the jobs",
+            Self::ScrapeDiffers => "Targets are scraped differently: copy their params and scrape_timeout",
+            Self::RuleIntervalDiffers => {
+                "Rules have other intervals: copy global.evaluation_interval and those of the groups"
+            }
+            Self::SettingDiffers => "Settings differ: give NEW the values of OLD",
+            Self::NeedsAsCluster => {
+                "External labels change these answers: add as_cluster to the data source, and give --as-cluster"
+            }
+            Self::RecordedDiffers => {
+                "Answers over recorded series differ: import again, or run norn backfill --replace for that time"
+            }
             Self::OnlyInNew => "Only NEW has these, which does not count as a difference",
         }
     }
@@ -73,7 +101,7 @@ impl Cause {
 pub(super) enum Verdict {
     Same,
     Different,
-    /// No difference was found, but the old server failed, or there was nothing to compare.
+    /// No difference was found, but something that matters is unknown, or there was nothing to compare.
     Incomplete,
 }
 
@@ -91,13 +119,25 @@ struct CheckTally {
     not_compared: usize,
 }
 
+/// The queries of one of the user's files.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(super) struct FileTally {
+    pub(super) queries: usize,
+    pub(super) compared: usize,
+}
+
 /// The results of all checks so far.
 #[derive(Debug, Default)]
 pub(super) struct ComparisonReport {
     groups: BTreeMap<Cause, Vec<ReportLine>>,
     not_compared: Vec<ReportLine>,
     tallies: BTreeMap<CompareCheck, CheckTally>,
-    has_old_failed: bool,
+    /// Why the comparison cannot pass: the first thing that matters and is unknown.
+    unknown: Option<String>,
+    /// By their paths.
+    pub(super) files: BTreeMap<String, FileTally>,
+    /// The names of the old server's recording rules.
+    pub(super) recorded_metrics: BTreeSet<String>,
     /// The causes of differences that later checks will meet again, by the name of the job.
     pub(super) blamed_jobs: BTreeMap<String, Cause>,
     /// The same by the name of a metric or an alert, and then by job. An empty job stands for all.
@@ -125,6 +165,12 @@ impl ComparisonReport {
         self.not_compared.push(ReportLine { check, subject: subject.to_owned(), detail: reason.to_owned() });
     }
 
+    /// Notes something that was not compared, and without which the comparison does not pass.
+    pub(super) fn add_unknown(&mut self, check: CompareCheck, subject: &str, reason: &str) {
+        self.unknown.get_or_insert_with(|| format!("{subject}: {reason}"));
+        self.add_not_compared(check, subject, reason);
+    }
+
     pub(super) fn add_failure(&mut self, check: CompareCheck, subject: &str, failure: FailedRequest) {
         match failure {
             // Some servers have no targets or rules, and no route for them.
@@ -134,8 +180,11 @@ impl ComparisonReport {
             FailedRequest::New(error) => self.add_difference(check, Cause::RequestFails, subject, error.text),
             FailedRequest::Old(error) => {
                 // Nobody can rely on a request that the old server refuses. After other failures its answer is unknown.
-                self.has_old_failed |= !matches!(error.status, Some(400 | 404 | 422));
-                self.add_not_compared(check, subject, &format!("OLD fails: {}", error.text));
+                let reason = format!("OLD fails: {}", error.text);
+                match error.status {
+                    Some(400 | 404 | 422) => self.add_not_compared(check, subject, &reason),
+                    _ => self.add_unknown(check, subject, &reason),
+                }
             }
         }
     }
@@ -166,7 +215,9 @@ impl ComparisonReport {
     pub(super) fn verdict(&self) -> Verdict {
         if self.tallies.values().any(|tally| tally.differences > 0) {
             Verdict::Different
-        } else if self.has_old_failed || self.tallies.values().all(|tally| tally.same == 0) {
+        } else if self.unknown.is_some()
+            || self.tallies.iter().all(|(check, tally)| *check == CompareCheck::Settings || tally.same == 0)
+        {
             Verdict::Incomplete
         } else {
             Verdict::Same
@@ -180,6 +231,7 @@ impl ComparisonReport {
         json!({
             "verdict": self.verdict(),
             "checks": self.tallies,
+            "files": self.files,
             "causes": groups.collect::<Vec<_>>(),
             "not_compared": self.not_compared,
         })
@@ -192,6 +244,14 @@ impl ComparisonReport {
         if !self.not_compared.is_empty() {
             print_group("Not compared", &self.not_compared, out)?;
         }
+        if !self.files.is_empty() {
+            let mut table = TextTable::new(&["FILE", "QUERIES", "COMPARED"]);
+            for (file, tally) in &self.files {
+                table.row([clean_line(file), tally.queries.to_string(), tally.compared.to_string()]);
+            }
+            table.print(out)?;
+            writeln!(out)?;
+        }
         let mut table = TextTable::new(&["CHECK", "SAME", "DIFFERENCES", "NOT COMPARED"]);
         for (check, tally) in &self.tallies {
             let counts = [tally.same, tally.differences, tally.not_compared].map(|count| count.to_string());
@@ -199,10 +259,15 @@ impl ComparisonReport {
         }
         table.print(out)?;
         let verdict = match self.verdict() {
-            Verdict::Same => "No difference was found.",
-            Verdict::Different => "The servers differ.",
+            Verdict::Same if self.not_compared.is_empty() => "No difference was found.".to_owned(),
+            Verdict::Same => format!(
+                "No difference was found in what was compared. Not compared: {}, listed above.",
+                self.not_compared.len()
+            ),
+            Verdict::Different => "The servers differ.".to_owned(),
             Verdict::Incomplete => {
-                "The comparison is incomplete: OLD failed, or there was nothing to compare."
+                let reason = self.unknown.as_deref().unwrap_or("there was nothing to compare");
+                format!("The comparison is incomplete: {}.", clean_line(reason))
             }
         };
         writeln!(out, "\n{verdict}")
@@ -213,13 +278,16 @@ fn check_name(check: CompareCheck) -> String {
     check.to_possible_value().expect("no check is hidden").get_name().to_owned()
 }
 
+/// Targets choose the labels, and must not control the terminal.
+fn clean_line(line: &str) -> String {
+    line.replace(char::is_control, " ").chars().take(LINE_CHARS_MAX).collect()
+}
+
 fn print_group(heading: &str, lines: &[ReportLine], out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "{heading}")?;
     for ReportLine { check, subject, detail } in lines.iter().take(LINES_SHOWN_MAX) {
         let line = format!("{:<8} {subject}: {detail}", check_name(*check));
-        // Targets choose the labels, and must not control the terminal.
-        let line: String = line.replace(char::is_control, " ").chars().take(LINE_CHARS_MAX).collect();
-        writeln!(out, "  {line}")?;
+        writeln!(out, "  {}", clean_line(&line))?;
     }
     if lines.len() > LINES_SHOWN_MAX {
         writeln!(out, "  and {} more, which --output=json lists", lines.len() - LINES_SHOWN_MAX)?;

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::Comparison;
 use super::queries::ComparedQuery;
 use super::report::{Cause, ComparisonReport};
-use super::servers::{ApiLabels, ServerPair};
+use super::servers::{ApiLabels, QueryView, ServerPair};
 use crate::cli::CompareCheck::Rules;
 
 #[derive(Deserialize)]
@@ -19,6 +19,19 @@ struct GroupList {
 #[derive(Deserialize)]
 struct Group {
     rules: Option<Vec<Rule>>,
+    #[serde(flatten)]
+    settings: GroupSettings,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+struct GroupSettings {
+    file: String,
+    /// In seconds.
+    interval: f64,
+    limit: u64,
+    /// Only Norn has one.
+    scope: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -32,10 +45,15 @@ struct Rule {
     labels: Option<ApiLabels>,
     health: String,
     last_error: String,
+    annotations: Option<ApiLabels>,
+    #[serde(rename = "type")]
+    kind: String,
+    #[serde(skip)]
+    group: GroupSettings,
 }
 
-/// The rules of one name, by the text of what decides their output.
-type RulesByDefinition = BTreeMap<String, Rule>;
+/// The rules of one name, by the text of what decides their output. No list is empty.
+type RulesByDefinition = BTreeMap<String, Vec<Rule>>;
 
 /// Returns the expressions of the old server's rules, for the check of answers.
 pub(super) async fn compare(
@@ -56,7 +74,20 @@ pub(super) async fn compare(
     let mut queries = Vec::new();
     for (name, old_rules) in &rules.old {
         for (definition, old) in old_rules {
-            queries.push(ComparedQuery { origin: format!("rule {name}"), text: old.query.clone() });
+            let view = match old[0].group.scope.as_str() {
+                "all" => QueryView::Plain,
+                "own" => QueryView::AsCluster,
+                _ => QueryView::AsRule,
+            };
+            queries.push(ComparedQuery {
+                origin: format!("rule {name}"),
+                text: old[0].query.clone(),
+                view,
+                file: None,
+            });
+            if old[0].kind == "recording" {
+                report.recorded_metrics.insert(name.clone());
+            }
             match find_difference(definition, old_rules, rules.new.get(name)) {
                 Some((cause, detail)) => {
                     report.add_difference(Rules, cause, name, detail);
@@ -64,6 +95,14 @@ pub(super) async fn compare(
                 }
                 None => report.add_same(Rules, 1),
             }
+        }
+        let new_rules = rules.new.get(name).into_iter().flat_map(BTreeMap::keys);
+        let (shared, added): (Vec<_>, Vec<_>) =
+            new_rules.partition(|definition| old_rules.contains_key(*definition));
+        // As many as the new server lacks were reported as changed.
+        for definition in added.into_iter().skip(old_rules.len() - shared.len()) {
+            report.add_difference(Rules, Cause::RuleDoubled, name, format!("only NEW also has {definition}"));
+            report.blame_name(name, "", Cause::RuleDoubled);
         }
     }
     for name in rules.new.keys().filter(|name| !rules.old.contains_key(*name)) {
@@ -75,8 +114,16 @@ pub(super) async fn compare(
 
 fn index_by_name(list: GroupList, servers: &ServerPair) -> BTreeMap<String, RulesByDefinition> {
     let mut rules: BTreeMap<String, RulesByDefinition> = BTreeMap::new();
-    for rule in list.groups.into_iter().flatten().flat_map(|group| group.rules.unwrap_or_default()) {
-        rules.entry(rule.name.clone()).or_default().insert(write_definition(&rule, servers), rule);
+    for group in list.groups.into_iter().flatten() {
+        for mut rule in group.rules.into_iter().flatten() {
+            rule.group = group.settings.clone();
+            rules
+                .entry(rule.name.clone())
+                .or_default()
+                .entry(write_definition(&rule, servers))
+                .or_default()
+                .push(rule);
+        }
     }
     rules
 }
@@ -100,12 +147,51 @@ fn find_difference(
     new_rules: Option<&RulesByDefinition>,
 ) -> Option<(Cause, String)> {
     if let Some(new) = new_rules.and_then(|rules| rules.get(definition)) {
-        let fails_only_in_new = new.health == "err" && old_rules[definition].health != "err";
-        return fails_only_in_new.then(|| (Cause::RuleFails, new.last_error.clone()));
+        return compare_copies(&old_rules[definition], new);
     }
     let mut definitions = new_rules.into_iter().flat_map(BTreeMap::keys);
     Some(match definitions.find(|other| !old_rules.contains_key(*other)) {
         Some(other) => (Cause::RuleDiffers, format!("OLD has {definition}; NEW has {other}")),
         None => (Cause::RuleMissing, definition.to_owned()),
+    })
+}
+
+/// Compares the rules that have one name and definition.
+fn compare_copies(old: &[Rule], new: &[Rule]) -> Option<(Cause, String)> {
+    if new.len() > old.len() {
+        let files: Vec<&str> = new.iter().map(|rule| rule.group.file.as_str()).collect();
+        return Some((
+            Cause::RuleDoubled,
+            format!("NEW has it {} times, in {}", new.len(), files.join(", ")),
+        ));
+    }
+    let unmatched = new.iter().find(|new| old.iter().all(|old| compare_settings(old, new).is_some()))?;
+    compare_settings(&old[0], unmatched)
+}
+
+fn compare_settings(old: &Rule, new: &Rule) -> Option<(Cause, String)> {
+    if new.health == "err" && old.health != "err" {
+        return Some((Cause::RuleFails, new.last_error.clone()));
+    }
+    if old.group.interval != new.group.interval {
+        return Some((
+            Cause::RuleIntervalDiffers,
+            format!("every {}s in OLD, every {}s in NEW", old.group.interval, new.group.interval),
+        ));
+    }
+    if old.group.limit != new.group.limit {
+        return Some((
+            Cause::RuleDiffers,
+            format!("its limit is {} in OLD, {} in NEW", old.group.limit, new.group.limit),
+        ));
+    }
+    old.annotations.iter().flatten().find_map(|(name, text)| {
+        let detail = match new.annotations.as_ref().and_then(|annotations| annotations.get(name)) {
+            // Another style of YAML may add a line break.
+            Some(other) if other.trim() == text.trim() => return None,
+            Some(other) => format!("the annotation {name} is {text:?} in OLD, {other:?} in NEW"),
+            None => format!("NEW lacks the annotation {name}"),
+        };
+        Some((Cause::RuleDiffers, detail))
     })
 }

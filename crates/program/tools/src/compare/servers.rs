@@ -1,6 +1,6 @@
 //! The two servers: each request goes to both, and their results come back without external labels.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use server::cli::HttpFlags;
 use server::client::{ServerAddress, ServerError};
 use server::fatal::FatalError;
 
+use super::settings::ServerSettings;
 use crate::cli::CompareFlags;
 
 /// The label that tells the two numbers of a native histogram apart.
@@ -87,48 +88,86 @@ struct HistogramTotals {
     sum: String,
 }
 
+/// How a Norn matches series that have its external labels with those that lack them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum QueryView {
+    Plain,
+    /// As Prometheus does.
+    AsCluster,
+    /// Likewise, and it also reads the clusters that the query names.
+    AsRule,
+}
+
 /// Clients of both servers.
 pub(super) struct ServerPair {
     addresses: Sides<ServerAddress>,
     timeout: Duration,
-    /// Names and values. Some servers add them to results and some do not, so they are taken off both sides.
-    external_labels: BTreeSet<(String, String)>,
+    pub(super) settings: Sides<ServerSettings>,
     ignored_labels: Vec<String>,
 }
 
 impl ServerPair {
-    /// Checks that both answer queries, and reads their external labels.
+    /// Checks that both answer queries, and reads their settings.
     pub(super) async fn connect(flags: &CompareFlags) -> Result<Self, FatalError> {
         let addresses = Sides {
             old: parse_address(&flags.old_url, flags.old_http_file.as_deref())?,
             new: parse_address(&flags.new_url, flags.new_http_file.as_deref())?,
         };
         let ignored_labels = flags.ignored_labels.clone();
-        let mut pair =
-            Self { addresses, timeout: flags.timeout, external_labels: BTreeSet::new(), ignored_labels };
+        let mut pair = Self { addresses, timeout: flags.timeout, settings: Sides::default(), ignored_labels };
         pair.get::<Value>("/api/v1/query", &[("query", "1")]).await.map_err(|failure| match failure {
             FailedRequest::Old(error) => FatalError::usage(format!("OLD answers no query: {}", error.text)),
             FailedRequest::New(error) => FatalError::usage(format!("NEW answers no query: {}", error.text)),
         })?;
-        for server in [&pair.addresses.old, &pair.addresses.new] {
-            // A server that shows no configuration, such as a Querier of Thanos, needs --ignore-label.
-            let status =
-                pair.read::<Value>(server.get("/api/v1/status/config", &[])).await.unwrap_or_default();
-            pair.external_labels.extend(parse_external_labels(status["yaml"].as_str().unwrap_or_default()));
-        }
+        let old = pair.read_settings(&pair.addresses.old).await;
+        let new = pair.read_settings(&pair.addresses.new).await;
+        pair.settings = Sides { old, new };
         Ok(pair)
     }
 
-    /// Returns for how long the old server keeps samples, if it says so.
-    pub(super) async fn old_retention_ms(&self) -> Option<u64> {
-        let info: Value = self.read(self.addresses.old.get("/api/v1/status/runtimeinfo", &[])).await.ok()?;
-        model::time::parse_duration_ms(info["storageRetention"].as_str()?.split(" or ").next()?).ok()
+    async fn read_settings(&self, server: &ServerAddress) -> ServerSettings {
+        let read = async |page: &str| -> Value {
+            self.read(server.get(&format!("/api/v1/status/{page}"), &[])).await.unwrap_or_default()
+        };
+        ServerSettings::from_status(
+            &read("config").await,
+            &read("flags").await,
+            &read("runtimeinfo").await,
+            &read("cluster").await,
+        )
+    }
+
+    /// Adds to the parameters of each side that is a Norn which of its clusters it reads.
+    fn choose_clusters<'a>(
+        &'a self,
+        parameters: &[(&'a str, &'a str)],
+        view: QueryView,
+    ) -> Sides<Vec<(&'a str, &'a str)>> {
+        let Sides { old, new } = &self.settings;
+        // A server that shows no configuration, such as a Querier of Thanos, may stand for many clusters.
+        let is_old_known = old.external_labels.is_some();
+        Sides { old, new }.map(|side| {
+            let choice = match (side.cluster.as_deref(), view) {
+                (Some(name), QueryView::AsCluster) => vec![("as_cluster", name)],
+                (Some(name), QueryView::AsRule) if is_old_known => {
+                    vec![("as_cluster", name), ("as_rule", "true")]
+                }
+                (Some(name), QueryView::Plain) if is_old_known && old.cluster.is_none() => {
+                    vec![("clusters", name)]
+                }
+                _ => Vec::new(),
+            };
+            [parameters, &choice].concat()
+        })
     }
 
     /// Returns the labels by which the two sides are matched.
     pub(super) fn comparable_labels(&self, labels: ApiLabels) -> LabelSet {
-        let is_kept = |label: &(String, String)| {
-            !self.external_labels.contains(label) && !self.ignored_labels.contains(&label.0)
+        // Some servers add their external labels to results and some do not, so they are taken off both sides.
+        let external = [&self.settings.old.external_labels, &self.settings.new.external_labels];
+        let is_kept = |(name, value): &(String, String)| {
+            !self.ignored_labels.contains(name)
+                && external.into_iter().flatten().all(|labels| labels.get(name) != Some(value))
         };
         LabelSet::from_pairs(labels.into_iter().filter(is_kept))
     }
@@ -140,7 +179,8 @@ impl ServerPair {
         parameters: &[(&str, &str)],
     ) -> Result<Sides<T>, FailedRequest> {
         let Sides { old, new } = &self.addresses;
-        self.read_both(old.get(path, parameters), new.get(path, parameters)).await
+        let parameters = self.choose_clusters(parameters, QueryView::Plain);
+        self.read_both(old.get(path, &parameters.old), new.get(path, &parameters.new)).await
     }
 
     /// Evaluates a query on both.
@@ -148,6 +188,15 @@ impl ServerPair {
         &self,
         query: &str,
         grid: StepGrid,
+    ) -> Result<Sides<RangeResult>, FailedRequest> {
+        self.query_range_as(query, grid, QueryView::Plain).await
+    }
+
+    pub(super) async fn query_range_as(
+        &self,
+        query: &str,
+        grid: StepGrid,
+        view: QueryView,
     ) -> Result<Sides<RangeResult>, FailedRequest> {
         const PATH: &str = "/api/v1/query_range";
         let [start, end, step] =
@@ -160,9 +209,11 @@ impl ServerPair {
             ("end", &*end),
             ("step", &*step),
             ("partial_response", "false"),
+            ("count_usage", "false"),
         ];
+        let parameters = self.choose_clusters(&parameters, view);
         let Sides { old, new } = &self.addresses;
-        let matrices = self.read_both(old.ask(PATH, &parameters), new.ask(PATH, &parameters)).await?;
+        let matrices = self.read_both(old.ask(PATH, &parameters.old), new.ask(PATH, &parameters.new)).await?;
         Ok(matrices.map(|matrix| self.convert_matrix(matrix, grid)))
     }
 
@@ -215,14 +266,8 @@ impl ServerPair {
 
 fn parse_address(url: &str, http_file: Option<&Path>) -> Result<ServerAddress, FatalError> {
     let http = HttpFlags { http_config_file: http_file.map(Path::to_owned) };
-    Ok(ServerAddress::new(url, &http)?.retrying_first_contact())
-}
-
-/// Reads `global.external_labels` of a configuration, whatever else it has.
-fn parse_external_labels(yaml: &str) -> Vec<(String, String)> {
-    let file: Value = config::read_yaml(yaml).ok().flatten().unwrap_or_default();
-    let labels = file["global"]["external_labels"].as_object().into_iter().flatten();
-    labels
-        .map(|(name, value)| (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
-        .collect()
+    // This command has no such flag.
+    let address = ServerAddress::new(url, &http)
+        .map_err(|error| FatalError::usage(error.to_string().trim_start_matches("--url ")))?;
+    Ok(address.retrying_first_contact())
 }

@@ -25,6 +25,8 @@ struct Target {
     health: String,
     last_error: String,
     scrape_interval: String,
+    scrape_timeout: String,
+    scrape_url: String,
 }
 
 type TargetsByLabels = BTreeMap<LabelSet, Target>;
@@ -39,6 +41,7 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
             return None;
         }
     };
+    report_doubled(&lists, report);
     let targets: Sides<TargetsByLabels> = lists.map(|list| {
         let targets = list.active_targets.into_iter().flatten();
         targets.map(|target| (servers.comparable_labels(target.labels.clone()), target)).collect()
@@ -70,6 +73,30 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
     intervals_ms.get(intervals_ms.len() / 2).copied()
 }
 
+/// Reports the URLs that the new server scrapes more often than the old one, under whichever jobs.
+fn report_doubled(Sides { old, new }: &Sides<TargetList>, report: &mut ComparisonReport) {
+    let jobs = Sides { old, new }.map(|list| {
+        let mut jobs: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for target in list.active_targets.iter().flatten().filter(|target| !target.scrape_url.is_empty()) {
+            jobs.entry(&target.scrape_url)
+                .or_default()
+                .push(target.labels.get("job").map_or("", String::as_str));
+        }
+        jobs
+    });
+    for (url, old) in &jobs.old {
+        if let Some(new) = jobs.new.get(url).filter(|new| new.len() > old.len()) {
+            let detail = format!("by the jobs {} in OLD, by {} in NEW", old.join(", "), new.join(", "));
+            report.add_difference(Targets, Cause::TargetDoubled, strip_parameters(url), detail);
+        }
+    }
+}
+
+/// Parameters may hold secrets, so reports name none of their values.
+fn strip_parameters(url: &str) -> &str {
+    url.split_once('?').map_or(url, |(start, _)| start)
+}
+
 fn report_unmatched(targets: &Sides<TargetsByLabels>, report: &mut ComparisonReport) {
     let Sides { old, new } = targets;
     let jobs =
@@ -94,6 +121,23 @@ fn report_unmatched(targets: &Sides<TargetsByLabels>, report: &mut ComparisonRep
 fn find_difference(old: &Target, new: &Target) -> Option<(Cause, String)> {
     if old.health == "up" && new.health == "down" {
         return Some((Cause::TargetDown, new.last_error.clone()));
+    }
+    let parameters =
+        Sides { old, new }.map(|target| target.scrape_url.split(['?', '&']).skip(1).collect::<BTreeSet<_>>());
+    if let Some(parameter) = parameters.old.symmetric_difference(&parameters.new).next() {
+        let name = parameter.split('=').next().unwrap_or_default();
+        return Some((Cause::ScrapeDiffers, format!("the parameter {name} of its URL differs")));
+    }
+    let timeouts_ms =
+        parse_duration_ms(&old.scrape_timeout).ok().zip(parse_duration_ms(&new.scrape_timeout).ok());
+    // A shorter interval shortens the timeout, and is the cause then.
+    if old.scrape_interval == new.scrape_interval
+        && timeouts_ms.is_some_and(|(old_ms, new_ms)| new_ms < old_ms)
+    {
+        return Some((
+            Cause::ScrapeDiffers,
+            format!("its timeout is {} in OLD, {} in NEW", old.scrape_timeout, new.scrape_timeout),
+        ));
     }
     // Not all servers report the interval.
     let intervals_ms =

@@ -16,7 +16,7 @@ use crate::progress::short;
 use crate::tools::table::{resolution, time};
 
 /// External labels that usually tell replicas apart.
-const USUAL_REPLICA_LABELS: [&str; 5] =
+pub(crate) const USUAL_REPLICA_LABELS: [&str; 5] =
     ["prometheus_replica", "replica", "receive_replica", "rule_replica", "thanos_ruler_replica"];
 
 /// What becomes of a unit.
