@@ -111,6 +111,7 @@ pub(crate) static MANUAL: Manual = include_pages![
     "runbooks/NornSeriesRefused.md",
     "runbooks/NornShardAlmostFull.md",
     "runbooks/NornShardWithoutLeader.md",
+    "runbooks/NornSpokeSilent.md",
     "runbooks/NornTargetsNotScraped.md",
 ];
 
