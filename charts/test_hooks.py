@@ -41,7 +41,13 @@ class Hooks(unittest.TestCase):
 
     def test_a_check_only_warns_without_the_files_of_its_role(self) -> None:
         release = Release(BUCKET, {"ingester": {"extraVolumeMounts": [{"name": "ca", "mountPath": "/ca"}]}})
-        self.assertIn("--warn-only=zones,clusters,bucket", release.args("norn-doctor"))
+        self.assertIn("--warn-only=zones,clusters,bucket,replicas", release.args("norn-doctor"))
+
+    def test_a_lost_majority_fails_the_test_and_blocks_no_upgrade(self) -> None:
+        release = Release(BUCKET)
+        for name in ("norn-preflight", "norn-doctor"):
+            self.assertIn("--warn-only=zones,clusters,replicas", release.args(name))
+        self.assertIn("--warn-only=zones,clusters", release.args("norn-test-doctor"))
 
     def test_a_drill_writes_no_probe_to_the_bucket(self) -> None:
         release = Release(BUCKET, {"recovery": {"readOnlyBucket": True}})

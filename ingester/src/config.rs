@@ -27,6 +27,8 @@ pub struct IngesterConfig {
     pub bucket: crate::bucket::BucketConfig,
     /// How long a membership lives after its last heartbeat.
     pub lease: Duration,
+    /// How long a member that is gone and holds nothing is remembered.
+    pub forget_after: Duration,
     /// The section `norn` as the process started with it. A setting without a flag is read from here where it is used.
     pub norn: Arc<config::NornConfig>,
     /// How long a stop waits for others to take over all replicas; zero hands over leadership alone.
@@ -79,6 +81,8 @@ impl IngesterConfig {
     pub const ELECTION_TIMEOUT: Duration = HostConfig::ELECTION_TIMEOUT;
     /// Five minutes: a machine that restarts is back by then, and filling a replica costs more than waiting for it.
     pub const REPLACE_AFTER: Duration = Duration::from_secs(300);
+    /// An hour: operators can still see who is missing, and the names of replaced pods do not pile up.
+    pub const FORGET_AFTER: Duration = Duration::from_secs(3600);
     /// An hour: problems with a new release show by then, and only new features wait for the level.
     pub const RAISE_LEVEL_AFTER: Duration = Duration::from_secs(3600);
     /// The series limit per shard below cluster level 4. Replicas of all releases must agree on it.

@@ -5,6 +5,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use consensus::{RaftGroup, RaftHost, WalHealth};
@@ -60,6 +61,8 @@ pub(crate) struct DiskReserve {
     pub(crate) dir: PathBuf,
     /// The size of the control state, whose snapshot needs room too.
     pub(crate) state_bytes: Gauge,
+    /// Gets what is free beyond the reserve.
+    pub(crate) spare_bytes: Arc<AtomicU64>,
     pub(crate) host: Arc<RaftHost>,
     pub(crate) control: RaftGroup,
     pub(crate) shards: Arc<HostedShards>,
@@ -105,6 +108,7 @@ impl DiskReserve {
         let dir = self.dir.clone();
         let free = service::blocking(move || free_bytes(&dir)).await??;
         self.host.set_room(free - reserve);
+        self.spare_bytes.store((free - reserve).max(0).cast_unsigned(), Ordering::Relaxed);
         Ok(())
     }
 

@@ -99,8 +99,10 @@ service::metrics! {
         level: Gauge = "level",
         /// Raft groups with two replicas in one availability zone
         groups_sharing_zone: Gauge = "groups_sharing_zone",
-        /// Whether a Raft group has too few replicas to survive the loss of an ingester; 0 for norn standalone
+        /// Whether a Raft group has too few live replicas to survive the loss of an ingester; 0 for norn standalone
         redundancy_missing: Gauge = "redundancy_missing",
+        /// 1 on the control leader while no ingester can take a replica that is needed
+        pub(crate) placement_waiting: Gauge = "placement_waiting",
         /// Size of the control state as JSON; each member but scrapers holds it
         pub(crate) state_bytes: Gauge = "state_bytes",
     }

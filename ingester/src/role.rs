@@ -5,6 +5,7 @@ mod stop;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -45,6 +46,8 @@ use crate::metrics::{ClusterMetrics, IngesterMetrics};
 use crate::pod_watch::PodWatch;
 use crate::pushes::PushReceivers;
 use crate::reads::ReadAdmission;
+use crate::redundancy_watch::RedundancyWatch;
+use crate::room_report::RoomReporter;
 use crate::sample_times_service::SampleTimesService;
 use crate::shard::builds::BlockBuilds;
 use crate::shard::delete_copies::DeleteCopier;
@@ -286,10 +289,18 @@ impl IngesterRole {
         let duties = DutyConfig {
             has_key: self.session.connector().has_key(),
             replace_after: self.config.replace_after(),
+            forget_after: self.config.forget_after,
             limits: self.limits.clone(),
             first_ingesters: self.config.first_ingesters.clone(),
         };
         self.context.spawn("control leader", self.control.clone().run_duties(duties, shutdown()));
+        let redundancy = RedundancyWatch {
+            control: self.control.clone(),
+            session: self.session.clone(),
+            replace_after: self.config.replace_after(),
+            placement_waiting: self.metrics.cluster.placement_waiting.clone(),
+        };
+        self.context.spawn("redundancy", redundancy.run(shutdown()));
         let bootstrapper = ClusterBootstrapper {
             plane: self.control.clone(),
             bucket: self.bucket.clone(),
@@ -354,6 +365,16 @@ impl IngesterRole {
         };
         self.context.spawn("memory of heads", heads_memory.run(shutdown()));
         self.context.spawn("use of limits", self.series_use.clone().run(shutdown()));
+        let spare_bytes = Arc::new(AtomicU64::new(u64::MAX));
+        let room = RoomReporter {
+            heads_bytes_max: self.config.heads_bytes_max,
+            segment_bytes: self.config.log.wal.segment_bytes,
+            spare_disk_bytes: spare_bytes.clone(),
+            host: self.host.clone(),
+            shards: self.shards.clone(),
+            session: self.session.clone(),
+        };
+        self.context.spawn("room for replicas", room.run(shutdown()));
         // A log on a disk of its own is not on the one that is measured.
         if self.config.log.disk.is_none() {
             let metrics = DiskMetrics::default();
@@ -361,6 +382,7 @@ impl IngesterRole {
             let reserve = DiskReserve {
                 dir: self.chunks_dir.clone(),
                 state_bytes: self.metrics.cluster.state_bytes.clone(),
+                spare_bytes,
                 host: self.host.clone(),
                 control: self.control.group.clone(),
                 shards: self.shards.clone(),

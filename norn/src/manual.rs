@@ -101,6 +101,7 @@ pub(crate) static MANUAL: Manual = include_pages![
     "runbooks/NornNoBlockPublished.md",
     "runbooks/NornNotificationsFailing.md",
     "runbooks/NornProcessDown.md",
+    "runbooks/NornRedundancyLost.md",
     "runbooks/NornReplicaBehind.md",
     "runbooks/NornReplicasShareZone.md",
     "runbooks/NornRetentionDroppedMuch.md",

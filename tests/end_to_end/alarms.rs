@@ -9,7 +9,7 @@ use tests::s3::MemS3;
 
 use crate::harness::{
     ApiClient, BinaryRelease, InboxBehaviour, LocalCluster, NornProcess, RemoteWriter, ScrapeTarget,
-    WebhookInbox, free_ports, now_ms, series, time_ms, until,
+    WebhookInbox, free_ports, norn_command, now_ms, series, time_ms, until,
 };
 
 const RULES: &str = "groups: [{name: g, rules: [{alert: Watchdog, expr: vector(1)}, {alert: Errors, expr: 'rate(asked_total[30s]) > 0.3'}]}]";
@@ -190,6 +190,46 @@ async fn survivors_tell_of_a_lost_majority_and_resolve_nothing() {
     receivers.assert_errors_fire();
     let (at_ms, alarm) = receivers.sent("NornControlGroupUnavailable").pop().expect("it was sent");
     assert!(time_ms(&alarm["endsAt"]) <= at_ms, "the ruler has sent the end: {alarm}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ingester_that_stays_down_is_reported_and_its_return_still_helps() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let receivers = Receivers::start().await;
+    let flags = receivers.configure(dir.path(), RULES, "norn: {cluster: {replace_after: 2s}}\n", "");
+    let mut cluster = LocalCluster::start(dir.path(), &flags).await;
+    let config = format!("--config.file={}", cluster.configuration("compactor").display());
+    let doctor = async |expected: &str| {
+        until(expected, async || {
+            let output =
+                norn_command().args(["doctor", &config]).current_dir(dir.path()).output().expect("it starts");
+            let text = String::from_utf8_lossy(&output.stdout).into_owned();
+            if text.contains(expected) { Ok((output.status.success(), text)) } else { Err(text) }
+        })
+        .await
+    };
+    doctor("ok    replicas").await;
+
+    cluster.stop("ingester-1").await;
+    for alarm in receivers.until_received("NornRedundancyLost").await {
+        let description = alarm["annotations"]["description"].to_string();
+        assert!(description.contains("ingester-1 is down; one more loss would stop"), "{alarm}");
+    }
+    let (has_passed, text) = doctor("ingester-1 is down").await;
+    assert!(has_passed && !text.contains("ok    replicas"), "{text}");
+
+    cluster.kill("ingester-0").await;
+    let (has_passed, text) = doctor("FAIL  replicas: there is no leader of the control group").await;
+    assert!(!has_passed, "{text}");
+
+    cluster.start_again("ingester-1").await;
+    let back_ms = now_ms();
+    let api = cluster.api();
+    until("a rule's result", async || {
+        let found = api.instant(&format!("timestamp(ALERTS) * 1000 > {back_ms}"), None).await?;
+        if found.is_empty() { Err("none yet".to_owned()) } else { Ok(()) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

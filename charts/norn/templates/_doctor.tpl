@@ -1,6 +1,6 @@
 {{/* The arguments and mounts of `norn doctor`, as YAML lists. */}}
 
-{{/* What all its runs share. Takes root and skip. */}}
+{{/* What all its runs share. Takes root, skip and isTest. */}}
 {{- define "norn.doctorArgs" }}
 {{- $values := .root.Values }}
 {{- $doctor := $values.doctor | default dict }}
@@ -23,6 +23,8 @@
 {{- $warnOnly = append $warnOnly $check }}
 {{- end }}
 {{- end }}
+{{- /* A release may be the repair of a cluster that has lost its majority. Images before 0.5.0 lack this check. */}}
+{{- if not (or .isTest (regexMatch `^v?0\.[34]\.` $values.image.tag)) }}{{ $warnOnly = append $warnOnly "replicas" }}{{ end }}
 {{- with uniq $warnOnly }}
 - --warn-only={{ join "," . }}
 {{- end }}
@@ -83,12 +85,12 @@
 {{- end }}
 {{- end }}
 
-{{/* Once the release's objects exist: the rest. Takes root and skip. */}}
+{{/* Once the release's objects exist: the rest. Takes root, skip and isTest. */}}
 {{- define "norn.installedArgs" }}
 {{- $values := .root.Values }}
 {{- $skip := append .skip "rules" }}
 {{- if include "norn.isReadOnly" .root }}{{ $skip = append $skip "bucket" }}{{ end }}
-{{- include "norn.doctorArgs" (dict "root" .root "skip" $skip) }}
+{{- include "norn.doctorArgs" (dict "root" .root "skip" $skip "isTest" .isTest) }}
 {{- if $values.alertmanager.existingSecret }}
 - --alertmanager.config-file={{ include "norn.alertmanagerFile" .root }}
 {{- end }}

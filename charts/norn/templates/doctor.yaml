@@ -35,6 +35,6 @@ subjects:
 {{- $args = include "norn.installedArgs" (dict "root" . "skip" (.Values.minio.enabled | ternary (list "bucket") list)) | fromYamlArray | uniq }}
 {{ include "norn.hook" (merge (dict "component" "doctor" "events" "post-install,post-upgrade" "retries" 0 "args" $args) $pod) }}
 ---
-{{- $args = include "norn.installedArgs" (dict "root" . "skip" list) | fromYamlArray | uniq }}
+{{- $args = include "norn.installedArgs" (dict "root" . "skip" list "isTest" true) | fromYamlArray | uniq }}
 {{ include "norn.test" (merge (dict "component" "test-doctor" "args" $args) $pod) }}
 {{- end }}

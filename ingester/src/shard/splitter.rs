@@ -91,7 +91,7 @@ impl ShardSplitter {
         match self.rule.due(state, shard, &memory.series_by_slot, now_ms) {
             Ok(Some(command)) => match self.session.propose(&command).await {
                 Ok(_) => info!(%shard, series, "splitting a shard"),
-                // Another shard may have been first.
+                // Another shard may have been first, or there is no room, which the control leader reports.
                 Err(error) => debug!(%shard, series, %error, "cannot split a shard yet"),
             },
             Err(NoMoreShards) if !std::mem::replace(&mut memory.has_warned, true) => {

@@ -88,7 +88,7 @@ struct IngesterReports {
     /// The release of each member, and the highest level that it reads.
     software: HashMap<NodeId, (String, u32)>,
     next_level: String,
-    /// One warning per ingester that did not answer.
+    /// One warning per ingester that did not answer, and what the control leader cannot place.
     warnings: Vec<String>,
 }
 
@@ -110,6 +110,7 @@ async fn ask_all(state: &ControlState, connector: &Connector) -> IngesterReports
                 let of_node = |group: GroupStatus| ((group.group, ingester.node), raft(group));
                 reported.replicas.extend(status.groups.into_iter().map(of_node));
                 reported.health.extend(status.health.map(|health| (ingester.node, to_health(state, health))));
+                reported.warnings.extend(status.placement_waits);
                 // Only the leader of the control group knows the members' releases.
                 if !status.software.is_empty() {
                     let of_member = |one: MemberSoftware| (NodeId(one.node), (one.release, one.level));

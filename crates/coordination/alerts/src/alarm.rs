@@ -21,11 +21,12 @@ pub enum Alarm {
     NoBlockPublished,
     BucketHeartbeatFailing,
     DiskAlmostFull,
+    RedundancyLost,
 }
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::ControlGroupUnavailable,
         Self::RulesNotEvaluated,
         Self::RulesFailing,
@@ -36,6 +37,7 @@ impl Alarm {
         Self::NoBlockPublished,
         Self::BucketHeartbeatFailing,
         Self::DiskAlmostFull,
+        Self::RedundancyLost,
     ];
     /// How long a process must be without the control group before it raises [`Alarm::ControlGroupUnavailable`].
     pub const OUTAGE_ALARM_DELAY_MS: i64 = 120_000;
@@ -53,6 +55,7 @@ impl Alarm {
             Self::NoBlockPublished => "NornNoBlockPublished",
             Self::BucketHeartbeatFailing => "NornBucketHeartbeatFailing",
             Self::DiskAlmostFull => "NornDiskAlmostFull",
+            Self::RedundancyLost => "NornRedundancyLost",
         }
     }
 
@@ -79,6 +82,9 @@ impl Alarm {
                 "The bucket cannot be written: no block can be published, and queries of older data may fail."
             }
             Self::DiskAlmostFull => "The disk of an ingester is almost full.",
+            Self::RedundancyLost => {
+                "An ingester is down, and the cluster would not survive the loss of another."
+            }
         }
     }
 

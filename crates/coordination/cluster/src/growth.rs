@@ -63,7 +63,7 @@ impl GrowthRule {
         let Some(parent) = held.find(is_due).filter(|_| map.unfinished().is_none()) else { return Ok(None) };
         let last =
             map.shards.keys().next_back().filter(|_| map.shards.len() < SHARDS_MAX).ok_or(NoMoreShards)?;
-        let replicas = planner::place_child(state, parent);
+        let replicas = planner::suggest_child(state, parent);
         Ok(Some(ControlCommand::SplitShard { parent, shard: ShardId(last.0 + 1), replicas }))
     }
 }

@@ -132,6 +132,8 @@ impl ClusterLevel {
     pub const INDEX_LISTS: Self = Self(6);
     /// Since this level leaders know batches of joined pushes, and count their refusals once.
     pub const JOINED_PUSHES: Self = Self(6);
+    /// An ingester that reads this level reports its room in heartbeats, whatever the level of its cluster.
+    pub const ROOM_REPORTS: Self = Self(7);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
     /// Highest level that this binary reads.

@@ -15,7 +15,7 @@
 //! 7. The [`level`] only grows, and the log has no entry of a higher level.
 //!
 //! Read in this order: [`command`], [`level`], [`member`], [`placement`], [`shard_map`], [`split`], [`catalogue`], [`job`], [`delete`],
-//! [`retention`], [`selector_retention`], [`history`], [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`scrape_jobs`], [`scrape_zones`], [`settings`], [`state`], then the pure planners [`planner`], [`growth`] and [`rendezvous`].
+//! [`retention`], [`selector_retention`], [`history`], [`import`], [`lease`], [`pushed`], [`ha_pair`], [`limits`], [`scrape_jobs`], [`scrape_zones`], [`settings`], [`state`], then the pure planners [`planner`], [`room`], [`growth`] and [`rendezvous`].
 
 pub mod catalogue;
 pub mod command;
@@ -38,6 +38,7 @@ pub mod recovery;
 pub mod redundancy;
 pub mod rendezvous;
 pub mod retention;
+pub mod room;
 pub mod scrape_jobs;
 pub mod scrape_zones;
 pub mod selector_retention;
@@ -69,7 +70,7 @@ pub use placement::{GroupName, GroupPlacement};
 pub use pushed::{GroupPush, PushedChange, PushedGroups};
 pub use query_blocks::QueryBlock;
 pub use recovery::{RecoveryOrigin, ShardSeed, ShippedLogEnd};
-pub use redundancy::{MissingRedundancy, STANDALONE};
+pub use redundancy::{LostRedundancy, MissingRedundancy, STANDALONE};
 pub use retention::{ClusterRetention, RetentionRules};
 pub use scrape_jobs::{DiscoveredJobs, ScrapeJobKey};
 pub use scrape_zones::TargetCounts;

@@ -122,7 +122,7 @@ impl ControlState {
 
 impl ShardMap {
     /// Counts the slots whose series a shard's head holds: its own, and those it handed over but has not published yet.
-    fn slots_held(&self, shard: ShardId, published_ms: TimestampMs) -> u16 {
+    pub(crate) fn slots_held(&self, shard: ShardId, published_ms: TimestampMs) -> u16 {
         let given = self.origins.iter().filter(|(_, origin)| {
             origin.parent == shard && origin.from_ms.is_some_and(|from_ms| published_ms <= from_ms)
         });

@@ -1,18 +1,37 @@
 //! Finds out whether a cluster would survive the loss of any one ingester.
 //!
-//! Only the number of voters counts. A voter that is down for now shows in the status of its member.
+//! It would not if a group has too few voters, or too few of them are alive.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use model::NodeId;
+
 use crate::settings::REPLICAS;
-use crate::{ClusterLevel, ControlState, MemberRole};
+use crate::{ClusterLevel, ControlState, GroupName, MemberRole};
 
 /// The member name of `norn standalone`, which is one process on purpose.
 pub const STANDALONE: &str = "standalone";
 
+/// How many ingesters or shards a message names.
+const NAMES_MAX: usize = 4;
+
+/// The groups that have no voter to spare because some are down. It prints as a warning.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LostRedundancy {
+    /// The names of their voters that are down.
+    pub absent: BTreeMap<NodeId, String>,
+    /// The groups that one more loss would stop.
+    at_risk: Vec<GroupName>,
+    /// The groups that have no majority already.
+    stopped: Vec<GroupName>,
+}
+
 /// Why the loss of one ingester can stop a group. It prints as a warning with the remedy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MissingRedundancy {
+    /// Voters are down.
+    Lost(LostRedundancy),
     /// The cluster has only this many ingesters.
     FewIngesters(usize),
     /// The settings allow only this many replicas, and cannot change at the cluster's level.
@@ -27,6 +46,7 @@ impl fmt::Display for MissingRedundancy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the cluster would not survive the loss of an ingester: ")?;
         match self {
+            Self::Lost(lost) => write!(f, "{lost}: start or replace what is down"),
             Self::FewIngesters(count) => {
                 write!(f, "it has {count} of the {REPLICAS} that this takes: add ingesters")
             }
@@ -47,7 +67,68 @@ impl fmt::Display for MissingRedundancy {
     }
 }
 
+impl fmt::Display for LostRedundancy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = if self.absent.len() == 1 { "is" } else { "are" };
+        write!(f, "{} {verb} down", list_names(self.absent.values()))?;
+        if !self.stopped.is_empty() {
+            write!(f, ", which has stopped {}", describe_work(&self.stopped))?;
+        }
+        if !self.at_risk.is_empty() {
+            write!(f, "; one more loss would stop {}", describe_work(&self.at_risk))?;
+        }
+        Ok(())
+    }
+}
+
+/// Says what depends on these groups.
+fn describe_work(groups: &[GroupName]) -> String {
+    let mut parts = Vec::new();
+    if groups.contains(&GroupName::Control) {
+        parts.push("all rules and alerts (the control group)".to_owned());
+    }
+    let shards = list_names(groups.iter().filter(|group| **group != GroupName::Control));
+    if !shards.is_empty() {
+        parts.push(format!("writes and queries ({shards})"));
+    }
+    parts.join(", and ")
+}
+
+/// Lists the first few names, and counts the rest.
+pub fn list_names(mut names: impl Iterator<Item = impl fmt::Display>) -> String {
+    let first: Vec<String> = names.by_ref().take(NAMES_MAX).map(|name| name.to_string()).collect();
+    match names.count() {
+        0 => first.join(", "),
+        rest => format!("{} and {rest} more", first.join(", ")),
+    }
+}
+
 impl ControlState {
+    /// Returns the groups that have no voter to spare because some are down, if there are any.
+    pub fn lost_redundancy(&self) -> Option<LostRedundancy> {
+        let mut lost = LostRedundancy::default();
+        for (group, placement) in self.groups() {
+            let voters = placement.known_voters();
+            let absent: Vec<NodeId> = voters.iter().copied().filter(|node| !self.is_live(*node)).collect();
+            let live = voters.len() - absent.len();
+            let majority = voters.len() / 2 + 1;
+            if absent.is_empty() || live > majority {
+                continue;
+            }
+            if live == majority {
+                lost.at_risk.push(group);
+            } else {
+                lost.stopped.push(group);
+            }
+            for node in absent {
+                let name = self.members.get(&node).map(|member| member.name.clone());
+                lost.absent
+                    .insert(node, name.unwrap_or_else(|| format!("node {node} (its disk was replaced)")));
+            }
+        }
+        (!lost.absent.is_empty()).then_some(lost)
+    }
+
     /// Returns why the loss of one ingester can stop writes and queries; `None` if it cannot, and for `norn standalone`.
     pub fn missing_redundancy(&self) -> Option<MissingRedundancy> {
         let replicas = self.settings.as_ref()?.replicas;
@@ -55,6 +136,9 @@ impl ControlState {
             self.members.values().filter(|member| member.role == MemberRole::Ingester).collect();
         if matches!(ingesters[..], [only] if only.name == STANDALONE) {
             return None;
+        }
+        if let Some(lost) = self.lost_redundancy() {
+            return Some(MissingRedundancy::Lost(lost));
         }
         let groups = self.shard_map.shards.values().chain([&self.control]);
         // A group without voters is not placed yet, so the cluster is not ready anyway.

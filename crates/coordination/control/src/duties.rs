@@ -24,8 +24,6 @@ use crate::{ControlPlane, ProposalError};
 const ROUND: Duration = Duration::from_millis(250);
 /// The interval while there are no shards yet, since all members wait for them.
 const BOOTSTRAP_ROUND: Duration = Duration::from_millis(50);
-/// How long a member that is gone and holds nothing is remembered.
-const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
 /// What a replica needs to lead.
 pub struct DutyConfig {
@@ -33,6 +31,8 @@ pub struct DutyConfig {
     pub has_key: bool,
     /// How long an ingester may be unreachable before others replace it.
     pub replace_after: Duration,
+    /// How long a member that is gone and holds nothing is remembered.
+    pub forget_after: Duration,
     /// The series limits from this node's configuration.
     pub limits: Arc<ArcSwap<SeriesLimits>>,
     /// The ingesters that must join before the shards are placed.
@@ -130,7 +130,7 @@ impl ControlLeader {
         true
     }
 
-    /// Returns the commands to propose. Pure except for the lease table.
+    /// Returns the commands to propose. Pure except for the lease table and the list of waits.
     fn plan(&self, state: &ControlState, now: Instant) -> Vec<ControlCommand> {
         let mut commands = Vec::new();
         for (node, epoch) in self.plane.leases.lapsed(state, self.plane.config.lease, now) {
@@ -144,7 +144,9 @@ impl ControlLeader {
             state.members.values().filter(|member| !member.live && !state.holds_replicas(member.node))
         {
             let is_gone_for_good = member.draining || member.is_command();
-            if is_gone_for_good || away.get(&member.node).is_some_and(|away| *away >= FORGET_AFTER) {
+            if is_gone_for_good
+                || away.get(&member.node).is_some_and(|away| *away >= self.config.forget_after)
+            {
                 info!(role = %member.role, name = member.name, node = %member.node, "member removed");
                 commands.push(ControlCommand::Forget { node: member.node, epoch: member.epoch });
             }
@@ -160,11 +162,12 @@ impl ControlLeader {
             commands.push(ControlCommand::SetSeriesLimits { limits: (*limits).clone() });
         }
         let is_lost = |node| away.get(&node).is_some_and(|away| *away >= self.config.replace_after);
-        let changes = planner::plan(state, &is_lost);
-        for change in &changes {
+        let plan = planner::plan(state, &self.plane.leases.rooms(state), &is_lost);
+        self.plane.waits.note_repairs(plan.waiting);
+        for change in &plan.commands {
             info!(?change, "placing replicas");
         }
-        commands.extend(changes);
+        commands.extend(plan.commands);
         commands
     }
 

@@ -1,13 +1,14 @@
-//! Each member's last heartbeat, with the oldest version that it reads from and its causes of alarms. Kept only in the leader's
+//! Each member's last heartbeat, with the oldest version that it reads from, its room and its causes of alarms. Kept only in the leader's
 //! memory; a new leader gives every member a fresh lease.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use cluster::{ClusterMember, ControlState, MemberRelease, MemberRole};
-use model::{Epoch, NodeId};
+use cluster::room::{Footprint, IngesterRoom, RoomReports};
+use cluster::{ClusterLevel, ClusterMember, ControlState, MemberRelease, MemberRole};
+use model::{Epoch, NodeId, ShardId};
 use parking_lot::Mutex;
-use proto::control::AlarmCause;
+use proto::control::{AlarmCause, RoomReport};
 use session::bounded_causes;
 
 /// The leader's memory of heartbeats.
@@ -30,6 +31,7 @@ struct LastSign {
     /// Whether the membership is about to end: it was silent for too long, and its expiry is being proposed.
     is_over: bool,
     causes: Vec<AlarmCause>,
+    room: Option<IngesterRoom>,
 }
 
 /// The oldest version of the control state that a member may still read blocks from.
@@ -59,10 +61,15 @@ impl LeaseTable {
             return false;
         }
         let has_key = known.is_some_and(|known| known.has_key);
+        let room = if software.level < ClusterLevel::ROOM_REPORTS {
+            Some(IngesterRoom::UNLIMITED)
+        } else {
+            known.and_then(|known| known.room.clone())
+        };
         let software = Some(software);
         heard.insert(
             node,
-            LastSign { epoch, at: now, reads, software, has_key, is_over: false, causes: Vec::new() },
+            LastSign { epoch, at: now, reads, software, has_key, is_over: false, causes: Vec::new(), room },
         );
         true
     }
@@ -80,6 +87,27 @@ impl LeaseTable {
         let signs =
             state.members.values().filter(|member| member.live).filter_map(|member| heard.get(&member.node));
         bounded_causes(signs.flat_map(|sign| &sign.causes).cloned())
+    }
+
+    /// Notes the room that came with an ingester's last heartbeat.
+    pub(crate) fn note_room(&self, node: NodeId, report: &RoomReport) {
+        let capacity = Footprint { memory_bytes: report.memory_bytes_max, disk_bytes: report.disk_bytes_max };
+        let replicas = report.replicas.iter().map(|size| {
+            (ShardId(size.shard), Footprint { memory_bytes: size.memory_bytes, disk_bytes: size.disk_bytes })
+        });
+        if let Some(heard) = self.heard.lock().get_mut(&node) {
+            heard.room = Some(IngesterRoom { capacity, replicas: replicas.collect() });
+        }
+    }
+
+    /// Returns the room of the live ingesters that have reported it in their present membership.
+    pub(crate) fn rooms(&self, state: &ControlState) -> RoomReports {
+        let heard = self.heard.lock();
+        let rooms = state.live(MemberRole::Ingester).filter_map(|member| {
+            let sign = heard.get(&member.node).filter(|sign| sign.epoch == member.epoch)?;
+            Some((member.node, sign.room.clone()?))
+        });
+        rooms.collect()
     }
 
     /// Notes that a member has sent the cluster key.
@@ -156,6 +184,7 @@ impl LeaseTable {
                 has_key: false,
                 is_over: false,
                 causes: Vec::new(),
+                room: None,
             };
             let entry = heard.entry(node).or_insert_with(fresh);
             if entry.epoch != epoch {
@@ -233,6 +262,22 @@ mod tests {
         assert!(!table.knows_all_releases(&state));
         state.apply(ControlCommand::Expire { node, epoch });
         assert!(table.knows_all_releases(&state), "nobody waits for a member that is gone");
+    }
+
+    #[test]
+    fn room_is_unknown_until_it_is_reported_unless_the_release_reports_none() {
+        let mut state = bootstrapped();
+        let table = LeaseTable::default();
+        let (old, epoch) = join(&mut state, "old", MemberRole::Ingester);
+        table.renew(old, epoch, MemberRelease::from_wire("0.5.0", 6), OldestRead::Unsaid, Instant::now());
+        let (new, epoch) = join(&mut state, "new", MemberRole::Ingester);
+        table.renew(new, epoch, MemberRelease::own(), OldestRead::Unsaid, Instant::now());
+        assert_eq!(table.rooms(&state), [(old, IngesterRoom::UNLIMITED)].into());
+        table.note_room(new, &RoomReport { memory_bytes_max: 1, disk_bytes_max: 2, replicas: Vec::new() });
+        table.renew(new, epoch, MemberRelease::own(), OldestRead::Unsaid, Instant::now());
+        assert_eq!(table.rooms(&state)[&new].capacity, Footprint { memory_bytes: 1, disk_bytes: 2 });
+        join(&mut state, "new", MemberRole::Ingester);
+        assert!(!table.rooms(&state).contains_key(&new), "it may have restarted with other limits");
     }
 
     #[test]

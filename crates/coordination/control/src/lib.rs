@@ -5,7 +5,7 @@
 //! 1. `entry`: what the log holds, and which cluster level each entry needs.
 //! 2. `machine` applies entries, and `snapshot` stores the result; `feed` and `alert_feed` publish it.
 //! 3. `service` answers members, watchers, rulers and notifiers; `leases` remembers their heartbeats.
-//! 4. `duties` are the leader's: it places shards, expires memberships and raises the level.
+//! 4. `duties` are the leader's: it places shards, expires memberships and raises the level. `waits` has what it cannot place.
 //! 5. [`ControlPlane`] puts these together, and `bootstrap` gives it its first state.
 
 mod alert_feed;
@@ -18,6 +18,7 @@ mod machine;
 mod plane;
 mod service;
 mod snapshot;
+mod waits;
 
 pub use alert_feed::AlertFeed;
 pub use bootstrap::ProposalError;

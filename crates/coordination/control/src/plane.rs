@@ -13,6 +13,7 @@ use peers::PeerAddresses;
 use crate::duties::LevelKeeper;
 use crate::leases::LeaseTable;
 use crate::machine::{ControlMachine, SharedUsage};
+use crate::waits::PlacementWaits;
 use crate::{AlertFeed, ControlFeed};
 
 /// The configuration of a replica.
@@ -46,6 +47,7 @@ pub struct ControlPlane {
     pub(crate) usage: SharedUsage,
     pub(crate) config: ControlConfig,
     pub(crate) leases: Arc<LeaseTable>,
+    pub(crate) waits: Arc<PlacementWaits>,
     pub(crate) level: Arc<LevelKeeper>,
     pub(crate) addresses: Arc<PeerAddresses>,
 }
@@ -66,6 +68,16 @@ impl ControlPlane {
         let usage = Arc::clone(&machine.usage);
         let group = host.start_group(GroupId::CONTROL, machine, &config.first_voters).await?;
         let level = Arc::new(LevelKeeper::new(config.objects.clone(), config.raise_level_after));
-        Ok(Self { group, feed, alerts, usage, config, leases: Arc::default(), level, addresses })
+        Ok(Self {
+            group,
+            feed,
+            alerts,
+            usage,
+            config,
+            leases: Arc::default(),
+            waits: Arc::default(),
+            level,
+            addresses,
+        })
     }
 }

@@ -9,7 +9,9 @@ mod watch;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::{ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole, StateError};
+use cluster::{
+    ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole, StateError, planner,
+};
 use consensus::{ConsensusError, GroupState, RaftGroup};
 use model::{Epoch, ErrorKind, NodeId};
 use proto::alerts::alert_book_server::AlertBookServer;
@@ -114,6 +116,24 @@ impl ControlService {
         state.members.values().filter_map(report).collect()
     }
 
+    /// Chooses the replicas of a split in place of its proposer, since only the leader knows where there is room.
+    fn place_split(&self, command: &mut ControlCommand) -> Result<(), Status> {
+        let ControlCommand::SplitShard { parent, shard, replicas } = command else { return Ok(()) };
+        if !self.plane.group.is_leader() {
+            let group = self.plane.group.id();
+            return Err(self.refuse(&ConsensusError::NotLeader { group, leader: self.plane.group.leader() }));
+        }
+        let state = self.plane.feed.state();
+        // The state answers a split that is repeated or invalid.
+        if state.shard_map.shards.contains_key(shard) || !state.shard_map.shards.contains_key(parent) {
+            return Ok(());
+        }
+        let placed = planner::place_child(&state, &self.plane.leases.rooms(&state), *parent);
+        self.plane.waits.note_split(*parent, placed.as_ref().err());
+        *replicas = placed.map_err(|obstacle| status(ErrorKind::Conflict, obstacle.to_string()))?;
+        Ok(())
+    }
+
     async fn propose_command(&self, command: &ControlCommand) -> Result<(u64, ControlResponse), Status> {
         let applied = self.plane.group.propose(command.encode().into()).await.map_err(|e| self.refuse(&e))?;
         let response = ControlResponse::decode(&applied.response)
@@ -199,7 +219,7 @@ impl Control for ControlService {
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatResponse>, Status> {
         let caller = GrpcCaller::from_request(&request);
-        let HeartbeatRequest { node, epoch, oldest_version, release, level, causes, wants_causes } =
+        let HeartbeatRequest { node, epoch, oldest_version, release, level, causes, wants_causes, room } =
             request.into_inner();
         let node = NodeId(node);
         let epoch = Epoch(epoch);
@@ -223,6 +243,9 @@ impl Control for ControlService {
             self.plane.leases.note_key(node, epoch);
         }
         let oldest_version = self.plane.leases.oldest_version(&state).unwrap_or_default();
+        if let Some(room) = &room {
+            self.plane.leases.note_room(node, room);
+        }
         self.plane.leases.note_causes(node, causes);
         let causes = if wants_causes { self.plane.leases.causes(&state) } else { Vec::new() };
         Ok(Response::new(HeartbeatResponse { oldest_version, causes, version: state.version }))
@@ -236,7 +259,7 @@ impl Control for ControlService {
 
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
         let caller = GrpcCaller::from_request(&request);
-        let command = ControlCommand::decode(&request.into_inner().command).map_err(invalid)?;
+        let mut command = ControlCommand::decode(&request.into_inner().command).map_err(invalid)?;
         check_command(caller, &command, &self.plane.feed.state())?;
         let is_leaders = matches!(
             command,
@@ -260,6 +283,7 @@ impl Control for ControlService {
             );
             return Err(status(ErrorKind::Conflict, message));
         }
+        self.place_split(&mut command)?;
         let (version, response) = self.propose_command(&command).await?;
         Ok(Response::new(ProposeResponse { version, response: response.encode().into() }))
     }
@@ -285,6 +309,7 @@ impl Control for ControlService {
             },
             software: if leads { self.software(&state) } else { Vec::new() },
             health: Some((self.local.health)()),
+            placement_waits: self.plane.placement_waits(),
         }))
     }
 

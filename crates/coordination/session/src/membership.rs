@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use model::{Epoch, ErrorKind, NodeId};
 use parking_lot::Mutex;
 use proto::connect::Connector;
-use proto::control::{AlarmCause, HeartbeatRequest, HeartbeatResponse, JoinRequest};
+use proto::control::{AlarmCause, HeartbeatRequest, HeartbeatResponse, JoinRequest, RoomReport};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -119,6 +119,7 @@ pub struct ClusterSession {
     pins: Arc<VersionPins>,
     /// Oldest version read by any member, from the control leader's last response; 0 if unknown.
     oldest_of_all: AtomicU64,
+    room: Mutex<Option<RoomReport>>,
     own_causes: Arc<OwnCauses>,
     /// The causes of alarms at all members, from the control leader's last response; `None` while nobody here asks for them.
     all_causes: Mutex<Option<Vec<AlarmCause>>>,
@@ -142,6 +143,7 @@ impl ClusterSession {
             dismissed: watch::Sender::new(false),
             pins: Arc::default(),
             oldest_of_all: AtomicU64::new(0),
+            room: Mutex::default(),
             own_causes: Arc::default(),
             all_causes: Mutex::default(),
         })
@@ -251,6 +253,11 @@ impl ClusterSession {
     /// Waits until a membership that has lapsed is valid again, which an ended one never is. Cancel-safe.
     pub async fn wait_renewed(&self, membership: LiveMembership) {
         self.freshness.wait_until(|| self.membership() == Some(membership)).await;
+    }
+
+    /// Sets what an ingester's next heartbeats say about its room.
+    pub fn report_room(&self, room: RoomReport) {
+        *self.room.lock() = Some(room);
     }
 
     /// Returns a check that raises an alarm once it has failed for `delay`.
@@ -423,6 +430,7 @@ impl ClusterSession {
             level: self.config.software.level.0,
             causes: self.own_causes.to_wire(&format!("{} {}", self.config.role, self.config.name)),
             wants_causes: self.all_causes.lock().is_some(),
+            room: self.room.lock().clone(),
         };
         (sent, self.client.heartbeat(&self.state(), request).await)
     }

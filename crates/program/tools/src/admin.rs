@@ -5,7 +5,7 @@
 
 mod deletes;
 mod retention;
-mod tables;
+pub(crate) mod tables;
 mod top;
 mod verify;
 
@@ -198,7 +198,7 @@ impl AdminClient<'_> {
             }
             if Instant::now() >= deadline {
                 let text = format!(
-                    "{} still holds {left} replicas, which are still moving to others: is there another ingester with room?",
+                    "{} still holds {left} replicas: norn admin shards says whether they are moving, or what they wait for",
                     member.name
                 );
                 return Err(FatalError::failed(text).into());

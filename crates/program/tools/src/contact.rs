@@ -75,6 +75,13 @@ impl ClusterContact {
         self.ask_all().await.ok()
     }
 
+    /// Returns the newest control state that an ingester sends in time. All are asked at once, since a dead machine is silent.
+    pub(crate) async fn newest_state(&self, timeout: Duration) -> Option<ControlState> {
+        let calls = self.addresses.iter().map(|address| tokio::time::timeout(timeout, self.ask(address)));
+        let responses = futures::future::join_all(calls).await;
+        responses.into_iter().flatten().flatten().max_by_key(|state| state.version)
+    }
+
     async fn ask_all(&self) -> Result<ControlState, ContactError> {
         let mut reasons = Vec::new();
         let mut refusal = None;

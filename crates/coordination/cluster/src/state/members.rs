@@ -152,6 +152,11 @@ impl ControlState {
         Ok(ControlResponse::Done)
     }
 
+    /// Returns whether a node is a member whose membership has not expired.
+    pub fn is_live(&self, node: NodeId) -> bool {
+        self.members.get(&node).is_some_and(|member| member.live)
+    }
+
     /// Returns whether a node holds a replica of a shard, or votes in the control group, or may still do so.
     pub fn holds_replicas(&self, node: NodeId) -> bool {
         let votes = self.control.hosts().any(|host| host == node);

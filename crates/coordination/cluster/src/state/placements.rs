@@ -8,6 +8,12 @@ use super::{ControlState, StateError};
 use crate::{ControlResponse, GroupName, GroupPlacement, ShardMap};
 
 impl ControlState {
+    /// Returns all Raft groups, the control group first.
+    pub fn groups(&self) -> impl Iterator<Item = (GroupName, &GroupPlacement)> {
+        let shards = self.shard_map.shards.iter().map(|(id, shard)| (GroupName::Shard(*id), shard));
+        [(GroupName::Control, &self.control)].into_iter().chain(shards)
+    }
+
     /// Returns how many groups have two replicas in one availability zone, whose loss may stop them. Ignores members
     /// without a zone.
     pub fn groups_sharing_zone(&self) -> usize {

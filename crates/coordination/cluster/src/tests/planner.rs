@@ -1,5 +1,8 @@
 //! The placement planner as a table of clusters, and its properties under random events.
 
+mod absences;
+mod room;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{NodeId, ShardId, TimestampMs};
@@ -7,6 +10,7 @@ use proptest::prelude::*;
 
 use crate::command::FirstIngester;
 use crate::growth::GrowthRule;
+use crate::room::{Footprint, IngesterRoom, RoomReports};
 use crate::{
     ClusterSettings, ControlCommand, ControlResponse, ControlState, GroupName, GroupPlacement, MemberRole,
     ShardMap, planner,
@@ -19,6 +23,10 @@ struct PlannedCluster {
     lost: BTreeSet<NodeId>,
     /// Voters of each group, according to Raft.
     voters: BTreeMap<GroupName, Vec<NodeId>>,
+    /// The capacity of the ingesters that have a limit.
+    capacities: BTreeMap<NodeId, Footprint>,
+    /// What a replica of one of the first shards takes once it votes.
+    replica_size: Footprint,
 }
 
 fn nodes(ids: &[u64]) -> Vec<NodeId> {
@@ -49,7 +57,13 @@ impl PlannedCluster {
         };
         let ingesters = zones.iter().enumerate().map(first).collect();
         state.apply(ControlCommand::Establish { settings, ingesters });
-        let mut bench = Self { state, lost: BTreeSet::new(), voters: BTreeMap::new() };
+        let mut bench = Self {
+            state,
+            lost: BTreeSet::new(),
+            voters: BTreeMap::new(),
+            capacities: BTreeMap::new(),
+            replica_size: Footprint::default(),
+        };
         for (number, zone) in zones.iter().enumerate() {
             bench.join(number, zone);
         }
@@ -92,9 +106,7 @@ impl PlannedCluster {
     }
 
     fn groups(&self) -> Vec<(GroupName, GroupPlacement)> {
-        let shards =
-            self.state.shard_map.shards.iter().map(|(id, shard)| (GroupName::Shard(*id), shard.clone()));
-        [(GroupName::Control, self.state.control.clone())].into_iter().chain(shards).collect()
+        self.state.groups().map(|(group, placement)| (group, placement.clone())).collect()
     }
 
     /// Acts as the groups' leaders: changes the voters where a majority is alive before and after, and reports them.
@@ -114,11 +126,36 @@ impl PlannedCluster {
         }
     }
 
+    /// Kills ingesters, and lets them stay away for longer than the grace time.
+    fn lose(&mut self, ids: &[u64]) {
+        ids.iter().for_each(|id| self.die(*id));
+        self.lost.extend(nodes(ids));
+    }
+
+    fn rooms(&self) -> RoomReports {
+        let map = &self.state.shard_map;
+        let mut rooms = RoomReports::new();
+        for member in self.state.live(MemberRole::Ingester) {
+            let capacity =
+                self.capacities.get(&member.node).copied().unwrap_or(IngesterRoom::UNLIMITED.capacity);
+            let filled = map
+                .shards
+                .iter()
+                .filter(|(id, shard)| shard.voters.contains(&member.node) && !map.origins.contains_key(id));
+            let replicas = filled.map(|(id, _)| (*id, self.replica_size)).collect();
+            rooms.insert(member.node, IngesterRoom { capacity, replicas });
+        }
+        rooms
+    }
+
+    fn plan(&self) -> planner::PlacementPlan {
+        planner::plan(&self.state, &self.rooms(), &|node| self.lost.contains(&node))
+    }
+
     /// Plans and acts until no change is due; returns the number of rounds.
     fn run(&mut self) -> usize {
         for round in 0..1000 {
-            let lost = self.lost.clone();
-            let commands = planner::plan(&self.state, &|node| lost.contains(&node));
+            let commands = self.plan().commands;
             if commands.is_empty() {
                 return round;
             }
@@ -227,7 +264,7 @@ fn thirty_become_sixty_in_the_time_of_a_dozen_moves() {
         bench.join(number, zone);
     }
     let before = bench.state.shard_map.clone();
-    let commands = planner::plan(&bench.state, &|_| false);
+    let commands = bench.plan().commands;
     let mut movers = BTreeSet::new();
     for command in &commands {
         let ControlCommand::Place { group: GroupName::Shard(shard), replicas, .. } = command else {
@@ -305,7 +342,7 @@ fn a_group_is_left_to_its_first_voters_until_it_has_had_a_leader() {
     bench.die(1);
     bench.lost.insert(NodeId(1));
     let of_shard = |bench: &PlannedCluster| {
-        let commands = planner::plan(&bench.state, &|node| bench.lost.contains(&node));
+        let commands = bench.plan().commands;
         commands
             .into_iter()
             .any(|command| matches!(command, ControlCommand::Place { group: GroupName::Shard(_), .. }))
@@ -317,7 +354,7 @@ fn a_group_is_left_to_its_first_voters_until_it_has_had_a_leader() {
 }
 
 #[test]
-fn an_ingester_that_is_away_for_a_moment_keeps_its_vote_in_the_control_group() {
+fn an_ingester_that_is_away_keeps_its_vote_in_the_control_group_until_an_operator_takes_it_out() {
     let mut bench = PlannedCluster::new(&["a", "b", "c"], 2);
     bench.die(2);
     assert_eq!(bench.run(), 0, "two voters, one of them away, could agree on nothing");
@@ -325,6 +362,9 @@ fn an_ingester_that_is_away_for_a_moment_keeps_its_vote_in_the_control_group() {
     bench.die(2);
     assert_eq!(bench.run(), 0);
     bench.lost.insert(NodeId(2));
+    bench.run();
+    assert_eq!(bench.state.control.replicas, nodes(&[1, 2, 3, 4, 5]), "nobody can take its place");
+    bench.drain(2);
     bench.run();
     assert_eq!(bench.state.control.replicas, nodes(&[1, 3, 4]), "four ingesters have three voters");
 }
@@ -338,6 +378,12 @@ fn who_drains_waits_for_one_that_may_take_its_place_soon() {
     let of_one = bench.groups().into_iter().filter(|(_, placement)| placement.replicas.contains(&NodeId(1)));
     assert!(of_one.clone().count() > 1 && of_one.clone().all(|(_, placement)| placement.replicas.len() == 3));
     bench.lost.insert(NodeId(4));
+    bench.run();
+    assert!(
+        bench.state.groups().all(|(_, group)| group.replicas.len() == 3),
+        "the operator has left three ingesters"
+    );
+    bench.drain(4);
     bench.run();
     assert!(!bench.state.holds_replicas(NodeId(1)), "the others go on without both");
 }

@@ -50,6 +50,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         objects: builder.objects(),
         bucket: settings.bucket,
         lease: IngesterConfig::LEASE,
+        forget_after: IngesterConfig::FORGET_AFTER,
         norn: Arc::new(settings.config.norn.clone()),
         drain_on_stop: settings.cluster.drain_on_stop,
         own_set,

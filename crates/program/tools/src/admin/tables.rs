@@ -46,7 +46,7 @@ fn groups(status: &ClusterStatus) -> impl Iterator<Item = (String, &[ReplicaStat
 
 /// Returns the replica that leads: a majority, itself included, follows it. One that lost the others still reports itself as
 /// leader, and can neither write nor answer; a deposed one that has not noticed has an older term.
-fn leader(replicas: &[ReplicaStatus]) -> Option<&ReplicaStatus> {
+pub(crate) fn leader(replicas: &[ReplicaStatus]) -> Option<&ReplicaStatus> {
     let rafts = || replicas.iter().filter_map(|replica| Some((replica, replica.raft.as_ref()?)));
     let followers = |node: u64| rafts().filter(|(_, raft)| raft.leader == node).count();
     let leaders = rafts().filter(|(_, raft)| raft.state == "leader");
