@@ -38,8 +38,6 @@ use crate::signals::SignalService;
 const LATE_PER_MILLE: u64 = 50;
 /// By how much, ms: minimum and maximum.
 const LATE_MS: (u64, u64) = (2_000, 15_000);
-/// Pause between two reads, ms: minimum and maximum.
-const READ_PAUSE_MS: (u64, u64) = (50, 400);
 /// Timeout of a read.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of attempts to write a sample; after that its outcome stays unknown.
@@ -221,7 +219,8 @@ async fn read_shards(environment: &SimulationEnvironment, session: &ClusterSessi
     let mut random = SplitMix::new(environment.seed, &format!("reader {reader}"));
     let mut leaders = BTreeMap::new();
     loop {
-        sleep(random.millis(READ_PAUSE_MS.0, READ_PAUSE_MS.1)).await;
+        let (least_ms, most_ms) = environment.layout.read_pause_ms;
+        sleep(random.millis(least_ms, most_ms)).await;
         let shards: Vec<ShardId> = session.state().shard_ids().collect();
         if shards.is_empty() {
             continue;
@@ -333,10 +332,13 @@ pub(crate) async fn compare(
     let mut states = session.watch();
     let known = states.wait_for(|state| state.version >= newest).await;
     let state = known.expect("a session keeps its state").clone();
-    for (shard, placement) in &state.shard_map.shards {
-        let digests = loop {
-            match digests(&session, &state, *shard, &placement.replicas).await {
-                Ok(digests) => break digests,
+    for shard in state.shard_ids() {
+        let (replicas, digests) = loop {
+            // A replica may still move to an ingester that has just returned.
+            let state = session.state();
+            let replicas = state.shard_map.shards[&shard].replicas.clone();
+            match digests(&session, &state, shard, &replicas).await {
+                Ok(digests) => break (replicas, digests),
                 Err(status) => {
                     environment.trace.note("no digests", &[shard.0.into()], status.message().as_bytes())
                 }
@@ -344,7 +346,7 @@ pub(crate) async fn compare(
             sleep(Duration::from_millis(100)).await;
         };
         if digests.windows(2).any(|pair| pair[0] != pair[1]) {
-            let how = format!("shard {shard} on {:?}: {digests:?}", placement.replicas);
+            let how = format!("shard {shard} on {replicas:?}: {digests:?}");
             environment.violations.record("replicas hold the same at the same entry", &how);
         }
     }

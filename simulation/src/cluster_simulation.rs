@@ -8,6 +8,7 @@
 //! 5. Every group must have its planned members within [`SETTLED_MAX`], no split may be unfinished, and replicas must
 //!    be equal.
 
+mod absences;
 mod fault;
 mod large;
 mod lasting;
@@ -36,7 +37,7 @@ use crate::{ambient, queriers, schedule};
 
 /// Duration of a tick: shorter than any message, so no machine can notice another's actions within it.
 const TICK: Duration = DELAY_MIN;
-/// Number of ticks between queries of the nodes' status.
+/// Number of ticks between two looks at which nodes may be asked for their status.
 const STATUS_TICKS: u64 = 10;
 /// The most ingesters that are checked in one tick.
 const WATCHED_MAX: usize = 4;
@@ -341,7 +342,7 @@ impl ClusterSimulation {
                 machine.seen_version = state.version;
                 self.invariants.see_state(&state, &self.environment);
             }
-            if !asks {
+            if !self.ticks.is_multiple_of(STATUS_TICKS * self.size.layout.looks_a_status) {
                 continue;
             }
             let address = address_of(machine.machine.number);

@@ -34,15 +34,23 @@ pub(crate) const LEASE: Duration = Duration::from_secs(2);
 pub(crate) struct ClusterLayout {
     /// Number of ingesters that found the cluster.
     pub(crate) first_ingester_count: usize,
-    /// Machines take turns among this many zones.
+    /// Machines take turns among this many zones; with 0, they have none.
     pub(crate) zones: usize,
     pub(crate) series_a_writer: u32,
     /// Pause between two samples of a series, ms: minimum and maximum.
     pub(crate) write_pause_ms: (u64, u64),
+    /// Pause between two reads, ms: minimum and maximum.
+    pub(crate) read_pause_ms: (u64, u64),
     /// How many reads each reader has in flight.
     pub(crate) reads_at_once: usize,
     /// How long an ingester may be unreachable before it is replaced.
     pub(crate) replace_after: Duration,
+    /// How long a member that is gone and holds nothing is remembered.
+    pub(crate) forget_after: Duration,
+    /// An ingester that has no memory for heads.
+    pub(crate) without_room: Option<MachineNumber>,
+    /// Ingesters are asked for their status at one in this many looks. It is odd, so that both shifts of a cluster of six get a turn.
+    pub(crate) looks_a_status: u64,
 }
 
 impl ClusterLayout {
@@ -51,8 +59,12 @@ impl ClusterLayout {
         zones: usize::MAX,
         series_a_writer: 4,
         write_pause_ms: (20, 250),
+        read_pause_ms: (50, 400),
         reads_at_once: 1,
         replace_after: Duration::from_secs(5),
+        forget_after: ::ingester::IngesterConfig::FORGET_AFTER,
+        without_room: None,
+        looks_a_status: 1,
     };
 }
 

@@ -80,8 +80,11 @@ fn conclude(ran: u64, broken: &[u64], scenario: Scenario, reached: &EventCounts)
 /// Returns the command line that runs one seed.
 fn arguments_of(seed: u64, scenario: Scenario) -> Vec<String> {
     let mut arguments = vec!["--seed".to_owned(), seed.to_string()];
-    if scenario == Scenario::LastingFault {
-        arguments.push("--lasting".to_owned());
+    match scenario {
+        Scenario::ManyFaults => {}
+        Scenario::LastingFault => arguments.push("--lasting".to_owned()),
+        Scenario::LongAbsences => arguments.push("--absences".to_owned()),
+        Scenario::Large(ingesters) => arguments.extend(["--large".to_owned(), ingesters.to_string()]),
     }
     arguments
 }

@@ -105,6 +105,7 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
         objects: Arc::new(environment.objects.clone()),
         bucket: BucketConfig { is_read_only: false, shipping_interval: Some(SHIPPING_INTERVAL) },
         lease: LEASE,
+        forget_after: environment.layout.forget_after,
         norn: Arc::new(config::NornConfig {
             cluster: config::norn::ClusterConfig {
                 replace_after_ms: Some(environment.layout.replace_after.as_millis() as u64),
@@ -118,7 +119,7 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
         own_set: None,
         series_max: IngesterConfig::SERIES_MAX,
         limits: SeriesLimits::default(),
-        heads_bytes_max: u64::MAX,
+        heads_bytes_max: if environment.layout.without_room == Some(machine) { 1 } else { u64::MAX },
         heads_ceiling_bytes: u64::MAX,
         memory: storage::MemoryAccount::new(u64::MAX, || 0),
         build_reserve_bytes: u64::MAX,
@@ -173,7 +174,10 @@ pub(crate) fn session_config(
         seeds: environment.first_ingesters.iter().map(|first| first.grpc_address.clone()).collect(),
         role,
         name: format!("{role}-{machine}"),
-        zone: format!("zone-{}", machine % environment.layout.zones),
+        zone: machine
+            .checked_rem(environment.layout.zones)
+            .map(|zone| format!("zone-{zone}"))
+            .unwrap_or_default(),
         grpc_address: if is_called { address_of(machine) } else { String::new() },
         http_address: if role == MemberRole::Ingester { http_address_of(machine) } else { String::new() },
         disk_id: None,

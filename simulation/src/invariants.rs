@@ -10,8 +10,9 @@ use model::{BlockId, BlockMeta, Epoch, NodeId};
 use proto::control::GroupStatus;
 
 use crate::clients::{decode, series_of};
-use crate::environment::SimulationEnvironment;
+use crate::environment::{SimulationEnvironment, address_of};
 use crate::history::SeriesNumber;
+use crate::survival;
 
 /// Everything observed so far.
 #[derive(Default)]
@@ -25,6 +26,10 @@ pub(crate) struct InvariantChecker {
     leaders: BTreeSet<(u32, u64, u64)>,
     /// Ingesters whose replicas were all moved away.
     drained: BTreeSet<NodeId>,
+    /// How many changes of placement were checked.
+    placements: usize,
+    /// How many members were removed.
+    forgotten: usize,
 }
 
 impl InvariantChecker {
@@ -34,6 +39,10 @@ impl InvariantChecker {
             return;
         }
         if state.version > self.newest.version {
+            self.no_change_survives_less(state, environment);
+            self.a_replica_goes_only_where_it_fits(state, environment);
+            self.forgotten +=
+                self.newest.members.keys().filter(|node| !state.members.contains_key(node)).count();
             self.newest = state.clone();
         }
         let hash = xxhash_rust::xxh3::xxh3_64(&state.encode());
@@ -50,6 +59,26 @@ impl InvariantChecker {
                 self.a_right_has_one_holder_an_epoch(state, environment);
                 self.a_window_is_published_at_most_once(&state.catalogue, environment);
             }
+        }
+    }
+
+    fn no_change_survives_less(&mut self, state: &ControlState, environment: &SimulationEnvironment) {
+        match survival::check_changes(&self.newest, state) {
+            Ok(changes) => self.placements += changes,
+            Err(how) => {
+                environment.violations.record("no automatic change leaves a group able to survive less", &how)
+            }
+        }
+    }
+
+    fn a_replica_goes_only_where_it_fits(&self, state: &ControlState, environment: &SimulationEnvironment) {
+        let Some(address) = environment.layout.without_room.map(address_of) else { return };
+        let Some(member) = state.members.values().find(|member| member.grpc_address == address) else {
+            return;
+        };
+        if let Some((shard, _)) = state.shard_map.replicas_on(member.node).next() {
+            let how = format!("{} got shard {shard}", member.name);
+            environment.violations.record("a replica goes only where it fits", &how);
         }
     }
 
@@ -156,7 +185,10 @@ impl InvariantChecker {
         let drains = self.drained.len();
         let blocks = self.blocks.len();
         let late = self.blocks.values().filter(|meta| is_late(meta)).count();
-        format!("elections {elections} drains {drains} splits {splits} blocks {blocks} late-blocks {late}")
+        let Self { placements, forgotten, .. } = self;
+        format!(
+            "elections {elections} drains {drains} placements {placements} forgotten {forgotten} splits {splits} blocks {blocks} late-blocks {late}"
+        )
     }
 }
 

@@ -5,7 +5,7 @@
 //! own process. See `docs/simulation.md`.
 //!
 //! Read in this order: `cluster_simulation` (the sequence of events), `machine`, `network`, `ingester`, `clients`, `queriers` and
-//! `rulers` (the processes), `schedule` (faults), `history`, `alert_history` and `invariants` (checks), `ambient`
+//! `rulers` (the processes), `schedule` (faults), `history`, `alert_history`, `survival` and `invariants` (checks), `ambient`
 //! (time and random numbers).
 
 mod alert_history;
@@ -29,6 +29,7 @@ mod random;
 mod rulers;
 mod schedule;
 mod signals;
+mod survival;
 mod trace;
 mod weeks;
 
@@ -65,6 +66,7 @@ fn one(seed: u64, prints: PrintOptions, scenario: Scenario) -> bool {
     let size = match scenario {
         Scenario::ManyFaults => SimulationSize::draw(seed),
         Scenario::LastingFault => SimulationSize::lasting(seed),
+        Scenario::LongAbsences => SimulationSize::absences(seed),
         Scenario::Large(ingesters) => SimulationSize::large(ingesters),
     };
     let environment = SimulationEnvironment::new(seed, size, EventTrace::new(prints.trace));
@@ -77,9 +79,12 @@ fn one(seed: u64, prints: PrintOptions, scenario: Scenario) -> bool {
     match scenario {
         Scenario::ManyFaults => simulation.run(),
         Scenario::LastingFault => simulation.run_lasting(),
+        Scenario::LongAbsences => simulation.run_absences(),
         Scenario::Large(_) => simulation.run_large(),
     }
-    let weeks = weeks::run(seed).unwrap_or_else(|(promise, how)| {
+    // The weeks do not depend on the scenario, and the other scenarios run enough of them.
+    let weeks = if scenario == Scenario::LongAbsences { Ok(String::new()) } else { weeks::run(seed) };
+    let weeks = weeks.unwrap_or_else(|(promise, how)| {
         environment.violations.record(promise, &how);
         String::new()
     });

@@ -30,6 +30,7 @@ impl SimulationSize {
             write_pause_ms: (400, 1000),
             reads_at_once: 1,
             replace_after: Duration::from_secs(300),
+            ..ClusterLayout::SMALL
         };
         let shards = (ingesters * SHARDS_PER_TEN / 10) as u32;
         let fault = Duration::from_secs(1);

@@ -92,7 +92,7 @@ impl ClusterSimulation {
         self.finish();
     }
 
-    fn work_not_begun(&self) -> Option<String> {
+    pub(super) fn work_not_begun(&self) -> Option<String> {
         let SimulationSize { writers, queriers, layout, .. } = self.size;
         // Each series of the writers, pushes and queries at each querier, and rules.
         let wanted = writers * layout.series_a_writer as usize + queriers * 2 + 1;
