@@ -196,8 +196,15 @@ async fn survivors_tell_of_a_lost_majority_and_resolve_nothing() {
 async fn an_ingester_that_stays_down_is_reported_and_its_return_still_helps() {
     let dir = tempfile::tempdir().expect("a directory");
     let receivers = Receivers::start().await;
-    let flags = receivers.configure(dir.path(), RULES, "norn: {cluster: {replace_after: 2s}}\n", "");
+    let flags = receivers.configure(dir.path(), RULES, "", "");
     let mut cluster = LocalCluster::start(dir.path(), &flags).await;
+    for name in ["ingester-0", "ingester-2"] {
+        let file = cluster.configuration(name);
+        let text = fs::read_to_string(&file).expect("the launcher wrote it");
+        fs::write(file, text.replace("    shards:", "    replace_after: 2s\n    shards:")).expect("a file");
+        cluster.kill(name).await;
+        cluster.start_again(name).await;
+    }
     let config = format!("--config.file={}", cluster.configuration("compactor").display());
     let doctor = async |expected: &str| {
         until(expected, async || {
@@ -211,10 +218,13 @@ async fn an_ingester_that_stays_down_is_reported_and_its_return_still_helps() {
     doctor("ok    replicas").await;
 
     cluster.stop("ingester-1").await;
-    for alarm in receivers.until_received("NornRedundancyLost").await {
-        let description = alarm["annotations"]["description"].to_string();
-        assert!(description.contains("ingester-1 is down; one more loss would stop"), "{alarm}");
-    }
+    receivers.until_notified("NornRedundancyLost", "firing").await;
+    // On a slow machine the restarts above may have raised it first.
+    until("the alarm to name the ingester", async || {
+        let sent = format!("{:?}", receivers.sent("NornRedundancyLost"));
+        if sent.contains("ingester-1 is down; one more loss would stop") { Ok(()) } else { Err(sent) }
+    })
+    .await;
     let (has_passed, text) = doctor("ingester-1 is down").await;
     assert!(has_passed && !text.contains("ok    replicas"), "{text}");
 
