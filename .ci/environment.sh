@@ -80,6 +80,10 @@ install_prometheus_and_minio() {
     conda_program "$NORN_TEST_MINIO" minio-server
 }
 
+install_vmagent() {
+    [ -x "${NORN_TEST_PROMETHEUS%/*}/vmagent" ] || bench/get-peers "$cache/norn-peers" victoria-metrics
+}
+
 install_peers() {
     debian_packages chromium-headless-shell curl haproxy iproute2 nftables nginx-light prometheus prometheus-node-exporter python3-aiosmtpd zstd
     install_prometheus_and_minio

@@ -2,7 +2,7 @@
 # Runs the stages of .ci/run or .ci/long, goes on after a failure, and ends with a table.
 #
 # The caller defines a function stage_NAME for each stage, and these lists:
-#   stages              run in turn. In an entry such as a+b, the stage b runs beside a
+#   stages              run in turn. Those of an entry such as a+b run side by side
 #   background_stages   run in turn beside all those, with the processor time that they leave
 
 background_stages=()
@@ -43,14 +43,19 @@ finish_aside() {
 }
 
 run_all() {
-    local entry background
+    local entry background together stage
+    local -A pids
     trap 'for job in $(jobs -p); do kill -- "-$job" 2>/dev/null || true; done' EXIT
     start_aside 19 "${background_stages[@]}"
     background=$!
     for entry in "${stages[@]}"; do
-        [[ $entry != *+* ]] || start_aside 0 "${entry#*+}"
-        run_stage "${entry%+*}"
-        [[ $entry != *+* ]] || finish_aside $! "${entry#*+}"
+        IFS=+ read -ra together <<<"$entry"
+        for stage in "${together[@]:1}"; do
+            start_aside 0 "$stage"
+            pids[$stage]=$!
+        done
+        run_stage "${together[0]}"
+        for stage in "${together[@]:1}"; do finish_aside "${pids[$stage]}" "$stage"; done
     done
     finish_aside "$background" "${background_stages[@]}"
 }
