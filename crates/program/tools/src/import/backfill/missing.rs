@@ -1,11 +1,11 @@
 //! Finds which results of one series the cluster lacks, and where the series needs staleness markers. Pure.
 //!
-//! Stored values need not lie at the rule's times: they may come from Prometheus, or from a rule that has moved. So a time counts as
-//! stored if the series has a value within half an interval of it.
+//! As when a ruler catches up, a time counts as stored if the series has a value within its [`evaluation_span`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{BlockRange, Samples, TimeRange, TimestampMs, stale_nan};
+use ruler::evaluation_span;
 use selection::chain;
 
 use super::evaluate::EvaluatedTimes;
@@ -55,7 +55,9 @@ impl FilledSeries<'_> {
             }
             // A stored marker keeps its time. As when a ruler catches up, the value follows it by a millisecond.
             let free_ms = time_ms + i64::from(self.stored.markers.binary_search(&time_ms).is_ok());
-            if self.has_value(widen(time_ms, rule)) || free_ms >= range.end.min(time_ms + rule.interval_ms) {
+            if self.has_value(evaluation_span(time_ms, rule.interval_ms))
+                || free_ms >= range.end.min(time_ms + rule.interval_ms)
+            {
                 tally.present += 1;
             } else {
                 missing.push_value(free_ms, TimestampMs::ZERO, results.value(position));
@@ -76,8 +78,8 @@ impl FilledSeries<'_> {
             if times.get(position + 1) == Some(&next_ms) || next_ms > rule.last_ms {
                 continue;
             }
-            let next = widen(next_ms, rule);
-            if self.has_value(widen(time_ms, rule))
+            let next = evaluation_span(next_ms, rule.interval_ms);
+            if self.has_value(evaluation_span(time_ms, rule.interval_ms))
                 && !self.has_value(next)
                 && !has_time(&self.stored.markers, next)
             {
@@ -89,12 +91,6 @@ impl FilledSeries<'_> {
     fn has_value(&self, range: TimeRange) -> bool {
         self.stored.runs.touches(&range) || has_time(&self.added.timestamps, range)
     }
-}
-
-/// Returns the moments that are nearer to one time of a rule than to its others.
-fn widen(time_ms: TimestampMs, rule: &EvaluatedTimes) -> TimeRange {
-    let start_ms = time_ms - rule.interval_ms / 2;
-    TimeRange::new(start_ms, start_ms + rule.interval_ms - 1)
 }
 
 fn has_time(sorted: &[TimestampMs], range: TimeRange) -> bool {
