@@ -84,9 +84,18 @@ async fn connect(email: &SmtpConfig) -> Result<AsyncSmtpConnection, DeliveryVerd
         parameters = Some(tls(host, &email.tls).await.map_err(refuse)?);
     }
     let implicit = parameters.take_if(|_| email.has_implicit_tls);
-    let connected =
-        AsyncSmtpConnection::connect_tokio1((host, email.smarthost.port), None, &hello, implicit, None);
-    let mut connection = connected.await.map_err(failed)?;
+    let port = email.smarthost.port;
+    let connected = if implicit.is_some() {
+        // The library starts with TLS only on a connection that it has opened, and tries the addresses in turn.
+        let timeout = Some(service::tcp::ADDRESS_TIMEOUT);
+        AsyncSmtpConnection::connect_tokio1((host, port), timeout, &hello, implicit, None).await
+    } else {
+        let stream = service::tcp::connect((host, port)).await;
+        let stream =
+            stream.map_err(|error| DeliveryVerdict::Busy(format!("dial tcp {host}:{port}: {error}")))?;
+        AsyncSmtpConnection::connect_with_transport(Box::new(stream), &hello).await
+    };
+    let mut connection = connected.map_err(failed)?;
     if let Some(parameters) = parameters {
         connection.starttls(parameters, &hello).await.map_err(failed)?;
     }

@@ -7,6 +7,10 @@ use std::sync::{Arc, Mutex};
 
 use hyper_util::rt::TokioIo;
 use service::files::FollowedValue;
+use service::tcp::{self, CONNECTION_AGE_MAX};
+use tokio::time::Instant;
+use tonic::body::Body;
+use tonic::transport::Endpoint;
 use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
@@ -14,7 +18,7 @@ use crate::connect::{
     AddressError, Channel, ChannelError, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, endpoint, only_grpc, origin,
 };
 use crate::link::PeerConnection;
-use crate::tls::{Dialer, dial, explain};
+use crate::tls::{Dialer, explain};
 use crate::traced::CallEnd;
 
 /// The first byte of a TLS alert record; no initial HTTP/2 frame begins with it.
@@ -47,7 +51,22 @@ impl LastError {
     }
 }
 
+/// A channel that keeps its connection for as long as that works.
+struct OpenChannel {
+    channel: Channel,
+    tls: Option<Arc<Dialer>>,
+    opened_at: Instant,
+}
+
+impl OpenChannel {
+    fn is_current(&self, tls: Option<&Arc<Dialer>>) -> bool {
+        self.opened_at.elapsed() < CONNECTION_AGE_MAX
+            && self.tls.as_ref().map(Arc::as_ptr) == tls.map(Arc::as_ptr)
+    }
+}
+
 /// Returns a channel to `host:port`, with TLS where it is given; it connects when first used and reconnects by itself.
+/// Calls get a new connection once the certificates have changed or the old one has reached its age. Running calls go on.
 ///
 /// Requests name the host `name`, or else that of the address. A proxy chooses the server by it.
 ///
@@ -68,10 +87,25 @@ pub fn channel(
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
     }
+    let current = Arc::new(Mutex::new(open(&endpoint, tls.as_ref().map(|tls| tls.get()))));
+    // The service is cloned for each call.
+    let endpoint = Arc::new(endpoint);
+    Ok(BoxCloneSyncService::new(tower::service_fn(move |request: http::Request<Body>| {
+        let mut current = current.lock().expect("no code panics under this lock");
+        let tls = tls.as_ref().map(|tls| tls.get());
+        if !current.is_current(tls.as_ref()) {
+            *current = open(&endpoint, tls);
+        }
+        current.channel.clone().oneshot(request)
+    })))
+}
+
+fn open(endpoint: &Endpoint, tls: Option<Arc<Dialer>>) -> OpenChannel {
+    let dialer = tls.clone();
     let failure = LastError::default();
     let noted = failure.clone();
     let connector = tower::service_fn(move |uri: http::Uri| {
-        let tls = tls.as_ref().map(|tls| tls.get());
+        let tls = dialer.clone();
         let failure = noted.clone();
         async move {
             let address = uri.authority().map(http::uri::Authority::as_str).unwrap_or_default();
@@ -81,7 +115,8 @@ pub fn channel(
     let channel = endpoint.connect_with_connector_lazy(connector);
     let channel =
         channel.map_err(move |error| failure.explain(error)).map_result(|response| only_grpc(response?));
-    Ok(BoxCloneSyncService::new(CallEnd::Client.traced(channel)))
+    let channel = BoxCloneSyncService::new(CallEnd::Client.traced(channel));
+    OpenChannel { channel, tls, opened_at: Instant::now() }
 }
 
 /// Returns `host:port` with another host, if one is given.
@@ -97,7 +132,7 @@ async fn connect(address: &str, tls: Option<&Dialer>, failure: LastError) -> io:
     failure.set(Some("no connection in time".to_owned()));
     let link = match tls {
         Some(tls) => tls.connect(address).await,
-        None => dial(address).await.map(PeerConnection::plain),
+        None => tcp::connect(address).await.map(PeerConnection::plain),
     };
     let link = link.inspect_err(|error| failure.set(Some(explain(error))))?;
     let has_tls = tls.is_some();

@@ -19,7 +19,6 @@ use service::files::{FollowedFiles, FollowedValue};
 use service::tls::{ClientCertificates, alternative_names, certificates, identity};
 
 pub use self::acceptor::{Acceptor, ListenerFiles};
-pub(crate) use self::dialer::dial;
 pub use self::dialer::{Dialer, ServerFiles};
 pub(crate) use self::errors::explain;
 use crate::credentials::{CredentialsError, in_file};

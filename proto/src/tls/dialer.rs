@@ -8,8 +8,8 @@ use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 use service::files::{FollowedFiles, FollowedValue};
+use service::tcp;
 use service::tls::{buffered, enlarge_writes, system_authorities};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{PROTOCOL, PemReader};
@@ -94,11 +94,11 @@ impl Dialer {
             Some(name) => name.clone(),
             None => name_of(address)?,
         };
-        let stream = dial(address).await?;
+        let stream = tcp::connect(address).await?;
         match self.tls.connect_with(name, buffered(stream), |session| enlarge_writes(session)).await {
             Ok(stream) => Ok(PeerConnection::encrypted(stream.into(), None)),
             Err(error) if self.is_optional && speaks_no_tls(&error) => {
-                Ok(PeerConnection::plain(dial(address).await?))
+                Ok(PeerConnection::plain(tcp::connect(address).await?))
             }
             Err(error) => Err(error),
         }
@@ -116,10 +116,4 @@ fn name_of(address: &str) -> io::Result<ServerName<'static>> {
 fn speaks_no_tls(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     cause.is_none_or(|cause| matches!(cause, rustls::Error::InvalidMessage(_)))
-}
-
-pub(crate) async fn dial(address: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
-    service::tcp::tune(&stream);
-    Ok(stream)
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use http::Request;
-use proto::connect::serve_public;
+use proto::connect::{Channel, serve_public};
 use proto::foreign::{Pings, channel};
 use proto::tls::{Acceptor, Dialer, ListenerFiles, ServerFiles};
 use tests::pki::TestAuthority;
@@ -26,7 +26,10 @@ async fn start(files: Option<ListenerFiles>) -> String {
 /// Calls a server, and returns why it was not reached.
 async fn call(address: &str, files: Option<ServerFiles>) -> Result<(), String> {
     let tls = files.map(|files| Arc::new(Dialer::open(files).expect("valid files")));
-    let mut channel = channel(address, None, tls, Pings::Sent).expect("an address");
+    call_on(channel(address, None, tls, Pings::Sent).expect("an address")).await
+}
+
+async fn call_on(mut channel: Channel) -> Result<(), String> {
     let request = Request::post("/a/b").header("content-type", "application/grpc").body(Body::empty());
     let ready = poll_fn(|context| GrpcService::<Body>::poll_ready(&mut channel, context)).await;
     ready.map_err(|error| error.to_string())?;
@@ -106,4 +109,24 @@ async fn each_error_says_what_helps() {
     }
     let missing = Dialer::open(files("none.pem", None, "querier.eu").expect("some")).err();
     assert!(missing.is_some_and(|error| error.to_string().contains("none.pem: No such file")));
+}
+
+#[tokio::test]
+async fn a_connection_does_not_outlive_its_certificate() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let authority = TestAuthority::default();
+    authority.write(&dir.join("ca.pem"));
+    authority.issue(dir, "eu", &["127.0.0.1"]);
+    let own = authority.issue(dir, "me", &["global"]);
+    let address = start(listener(dir, "eu", Some("ca.pem"))).await;
+    let identity = Some((own.certificate, own.key));
+    let files = ServerFiles { authorities: Some(dir.join("ca.pem")), identity, name: None };
+    let tls = Arc::new(Dialer::open(files).expect("valid files"));
+    let channel = channel(&address, None, Some(Arc::clone(&tls)), Pings::Sent).expect("an address");
+    assert_eq!(call_on(channel.clone()).await, Ok(()));
+    // Only a new handshake can show the server this one.
+    authority.issue_expired(dir, "me", &["global"]);
+    tls.look();
+    assert!(call_on(channel).await.is_err_and(|error| error.contains("has expired")));
 }

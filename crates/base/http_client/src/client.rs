@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use config::{HttpAuthentication, HttpClient, SecretSource};
+use service::files::FollowedFiles;
 use tokio::sync::Mutex;
 
 use crate::HttpClientError;
@@ -55,14 +56,26 @@ impl HttpClientSettings {
 pub async fn read(source: &SecretSource) -> Result<String, HttpClientError> {
     match source {
         SecretSource::Inline(secret) => Ok(secret.expose().to_owned()),
-        SecretSource::File(path) => read_file(path).await,
+        SecretSource::File(path) => {
+            let file = path.clone();
+            let read = service::blocking(move || service::files::read(&file)).await;
+            decode_file(path, read.map_err(io::Error::other).and_then(|read| read))
+        }
     }
 }
 
-async fn read_file(path: &Path) -> Result<String, HttpClientError> {
-    let file = path.to_owned();
-    let read = service::blocking(move || service::files::read(&file)).await;
-    let read = read.map_err(io::Error::other).and_then(|read| read);
+/// As [`read`], for a value that follows its files. Blocks.
+pub(crate) fn read_followed(
+    source: &SecretSource,
+    files: &mut FollowedFiles,
+) -> Result<String, HttpClientError> {
+    match source {
+        SecretSource::Inline(secret) => Ok(secret.expose().to_owned()),
+        SecretSource::File(path) => decode_file(path, files.read(path)),
+    }
+}
+
+fn decode_file(path: &Path, read: io::Result<Vec<u8>>) -> Result<String, HttpClientError> {
     let decode =
         |bytes| config::decode(bytes).map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason));
     match read.and_then(decode) {

@@ -8,9 +8,12 @@ use futures::future::BoxFuture;
 use http_body_util::Full;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use service::tcp::CONNECTION_AGE_MAX;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -36,6 +39,9 @@ pub(crate) struct ClientConnection {
     /// The credentials for such a proxy.
     pub(crate) proxy_user: Option<Box<UrlUser>>,
     pub(crate) sender: SendRequest<Full<Bytes>>,
+    opened_at: Instant,
+    /// The configuration of its handshakes with the server and the proxy, if there were any.
+    tls: Option<Arc<ClientConfig>>,
     _driver: AbortOnDropHandle<()>,
 }
 
@@ -56,10 +62,16 @@ impl ClientConnection {
                 address,
                 takes_urls: false,
                 proxy_user: None,
+                opened_at: Instant::now(),
+                tls: None,
                 sender,
                 _driver: driver,
             });
         }
+        let mut hops = proxy_of(&client.config.proxy, url).into_iter().chain([url]);
+        let uses_tls = hops.any(|hop| hop.scheme == UrlScheme::Https);
+        // If the files change before the handshake, the connection is only replaced once too often.
+        let tls = if uses_tls { Some(load_tls(client).await?) } else { None };
         let stream = connect_to(client, url, None).await?;
         let passes_on = proxy_of(&client.config.proxy, url).filter(|_| url.scheme == UrlScheme::Http);
         let (sender, driver) = speak(stream).await?;
@@ -68,6 +80,8 @@ impl ClientConnection {
             address: url.address.clone(),
             takes_urls: passes_on.is_some(),
             proxy_user: passes_on.and_then(|proxy| proxy.user.clone()),
+            opened_at: Instant::now(),
+            tls,
             sender,
             _driver: driver,
         })
@@ -75,8 +89,23 @@ impl ClientConnection {
 
     /// Returns whether it reaches the server of a URL, and still accepts requests.
     pub(crate) fn serves(&self, url: &HttpUrl) -> bool {
-        (self.scheme, &self.address) == (url.scheme, &url.address) && !self.sender.is_closed()
+        (self.scheme, &self.address) == (url.scheme, &url.address) && self.is_usable()
     }
+
+    /// Returns whether it is open, and young enough for another request.
+    pub(crate) fn is_usable(&self) -> bool {
+        !self.sender.is_closed() && self.opened_at.elapsed() < CONNECTION_AGE_MAX
+    }
+
+    /// Returns whether a new connection would use the same certificates and authorities.
+    pub(crate) async fn has_current_tls(&self, client: &HttpClientSettings) -> bool {
+        let Some(used) = &self.tls else { return true };
+        load_tls(client).await.is_ok_and(|current| Arc::ptr_eq(&current, used))
+    }
+}
+
+async fn load_tls(client: &HttpClientSettings) -> Result<Arc<ClientConfig>, ConnectError> {
+    client.tls.get(&client.config.tls).await.map_err(|error| ConnectError::TlsSettings(Box::new(error)))
 }
 
 /// Opens a stream for a protocol other than HTTP/1.1, which `protocol` names for TLS (RFC 7301).
@@ -127,7 +156,7 @@ async fn encrypt(
     protocol: Option<&str>,
 ) -> Result<Box<dyn ByteStream>, ConnectError> {
     let tls = &client.config.tls;
-    let mut config = client.tls.get(tls).await.map_err(|error| ConnectError::TlsSettings(Box::new(error)))?;
+    let mut config = load_tls(client).await?;
     if let Some(protocol) = protocol {
         Arc::make_mut(&mut config).alpn_protocols = vec![protocol.as_bytes().to_vec()];
     }

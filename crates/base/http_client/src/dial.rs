@@ -5,7 +5,6 @@ use std::{fmt, io};
 
 use config::HttpUrl;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 use crate::error::ConnectError;
 
@@ -36,11 +35,11 @@ impl StreamDialer {
         if let Some(open) = &self.0 {
             return open(url).map_err(ConnectError::InProcess);
         }
-        let stream = TcpStream::connect(url.host_and_port()?).await.map_err(|error| match error.kind() {
-            io::ErrorKind::ConnectionRefused => ConnectError::Refused(url.address.clone()),
-            _ => ConnectError::Tcp(url.address.clone(), error),
-        })?;
-        service::tcp::tune(&stream);
+        let stream =
+            service::tcp::connect(url.host_and_port()?).await.map_err(|error| match error.kind() {
+                io::ErrorKind::ConnectionRefused => ConnectError::Refused(url.address.clone()),
+                _ => ConnectError::Tcp(url.address.clone(), error),
+            })?;
         Ok(Box::new(stream))
     }
 }

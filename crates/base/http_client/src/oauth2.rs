@@ -1,5 +1,5 @@
 //! OAuth 2.0 tokens for a client secret or a signed assertion (RFC 6749, section 4.4; RFC 7523): requested on demand, cached
-//! while valid.
+//! while they are valid and the secret is the same.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use config::http_url::escape_query;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use model::{ErrorCause, ErrorReason};
-use serde::Deserialize;
+use serde_json::Value;
 
 use crate::assertion::signed;
 use crate::client::{HttpClientSettings, read};
@@ -23,19 +23,18 @@ const SPARE: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// An access token in the form of an `Authorization` header.
-#[derive(Debug)]
 pub(crate) struct AccessToken {
     authorization: String,
     /// `None` if the server gave no expiry.
     valid_until: Option<Instant>,
+    /// The client secret or signing key that it was given for. A provider may revoke the token together with that.
+    secret: String,
 }
 
-#[derive(Deserialize)]
-struct TokenResponse {
-    access_token: String,
-    #[serde(default)]
-    token_type: String,
-    expires_in: Option<u64>,
+impl std::fmt::Debug for AccessToken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("AccessToken(<secret>)")
+    }
 }
 
 /// A boxed future: the token server is called by the same code that needs the token.
@@ -48,32 +47,37 @@ pub(crate) fn authorization<'a>(
 ) -> AuthorizationFuture<'a> {
     Box::pin(async move {
         let mut kept = client.token.lock().await;
-        let is_valid =
-            |token: &&AccessToken| token.valid_until.is_none_or(|end| Instant::now() + SPARE < end);
+        let secret = match &from.assertion {
+            Some(assertion) => read(&assertion.signing_key).await?,
+            None => read(&from.client_secret).await?,
+        };
+        let is_valid = |token: &&AccessToken| {
+            token.secret == secret && token.valid_until.is_none_or(|end| Instant::now() + SPARE < end)
+        };
         if let Some(token) = kept.as_ref().filter(is_valid) {
             return Ok(token.authorization.clone());
         }
-        Ok(kept.insert(ask(from).await?).authorization.clone())
+        Ok(kept.insert(ask(from, secret).await?).authorization.clone())
     })
 }
 
 /// Response of the token server, with any status.
 type TokenReply = (StatusCode, Vec<u8>);
 
-async fn ask(from: &OauthConfig) -> Result<AccessToken, HttpClientError> {
+async fn ask(from: &OauthConfig, secret: String) -> Result<AccessToken, HttpClientError> {
     let (status, text) = match &from.assertion {
         Some(assertion) => {
-            let key = read(&assertion.signing_key).await?;
-            let signed = signed(assertion, from, &key).map_err(token_error)?;
+            let signed = signed(assertion, from, &secret).map_err(token_error)?;
             let grant = "urn:ietf:params:oauth:grant-type:jwt-bearer";
             exchange(from, &[("grant_type", grant), ("assertion", &signed)], None).await?
         }
         None => {
-            let secret = read(&from.client_secret).await?;
             let grant = ("grant_type", "client_credentials");
             let who = basic(&escape_query(&from.client_id), &escape_query(&secret));
             let said = exchange(from, &[grant], Some(&who)).await?;
-            if said.0 == StatusCode::OK {
+            let is_overloaded =
+                matches!(said.0, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
+            if said.0.is_success() || is_overloaded {
                 said
             } else {
                 // Some servers read the client's credentials only from the form; Go tries both ways as well.
@@ -82,19 +86,37 @@ async fn ask(from: &OauthConfig) -> Result<AccessToken, HttpClientError> {
             }
         }
     };
-    if status != StatusCode::OK {
+    if !status.is_success() {
         return Err(token_error(format!("{status}: {}", String::from_utf8_lossy(&text))));
     }
-    let response: TokenResponse = serde_json::from_slice(&text).map_err(token_error)?;
-    let scheme = if response.token_type.is_empty() || response.token_type.eq_ignore_ascii_case("bearer") {
-        "Bearer"
+    parse_token(&text, secret, Instant::now())
+}
+
+/// Reads a token as leniently as Go does: from JSON or a form, with numbers as text, and with `null` for what is absent.
+fn parse_token(body: &[u8], secret: String, now: Instant) -> Result<AccessToken, HttpClientError> {
+    let body = body.trim_ascii();
+    let fields: Value = if body.starts_with(b"{") {
+        serde_json::from_slice(body).map_err(token_error)?
     } else {
-        &response.token_type
+        url::form_urlencoded::parse(body).into_owned().collect()
     };
-    Ok(AccessToken {
-        authorization: format!("{scheme} {}", response.access_token),
-        valid_until: response.expires_in.and_then(|seconds| expiry(Instant::now(), seconds)),
-    })
+    let text = |name: &str| fields[name].as_str().filter(|text| !text.is_empty());
+    if let Some(code) = text("error") {
+        return Err(token_error(format!(
+            "{code}: {}",
+            text("error_description").unwrap_or("no description")
+        )));
+    }
+    let token = text("access_token").ok_or_else(|| token_error("the response has no access_token"))?;
+    let scheme =
+        text("token_type").filter(|scheme| !scheme.eq_ignore_ascii_case("bearer")).unwrap_or("Bearer");
+    let lifetime_seconds = fields["expires_in"].as_f64().or_else(|| text("expires_in")?.parse().ok());
+    let valid_until = match lifetime_seconds {
+        Some(seconds) if seconds < 0.0 => Some(now),
+        Some(seconds) => expiry(now, seconds.ceil() as u64),
+        None => None,
+    };
+    Ok(AccessToken { authorization: format!("{scheme} {token}"), valid_until, secret })
 }
 
 fn token_error(cause: impl Into<ErrorCause>) -> HttpClientError {
@@ -142,5 +164,25 @@ mod tests {
         assert_eq!(expiry(now, 60), Some(now + Duration::from_secs(60)));
         assert_eq!(expiry(now, 0), None);
         assert_eq!(expiry(now, u64::MAX), None);
+    }
+
+    #[test]
+    fn tokens_are_read_as_providers_send_them() {
+        let now = Instant::now();
+        for (body, authorization, seconds) in [
+            (r#"{"access_token": "t", "token_type": "bearer", "expires_in": 60}"#, "Bearer t", Some(60)),
+            (r#"{"access_token": "t", "token_type": null, "expires_in": "3599"}"#, "Bearer t", Some(3599)),
+            (r#"{"access_token": "t", "token_type": "DPoP", "expires_in": null}"#, "DPoP t", None),
+            (r#"{"access_token": "t", "expires_in": -1}"#, "Bearer t", Some(0)),
+            ("access_token=t%2B&token_type=bearer&expires_in=60\n", "Bearer t+", Some(60)),
+        ] {
+            let token = parse_token(body.as_bytes(), String::new(), now).expect(body);
+            assert_eq!(token.authorization, authorization);
+            assert_eq!(token.valid_until.map(|end| (end - now).as_secs()), seconds, "{body}");
+        }
+        for (body, expected) in [("error=invalid_client", "invalid_client"), ("<html>", "no access_token")] {
+            let error = parse_token(body.as_bytes(), String::new(), now).expect_err(body);
+            assert!(error.to_string().contains(expected), "{error}");
+        }
     }
 }

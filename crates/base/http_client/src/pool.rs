@@ -2,15 +2,13 @@
 //!
 //! A load balancer or a NAT that loses its state silences all open connections together. So a request that ends without its
 //! response, by a timeout or an error, closes the idle connections to its server: else each retry would wait on the next dead one.
-//! The pool repeats no request.
+//! So does a status that ends its own connection. The pool repeats no request.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::client::HttpClientSettings;
 use crate::connect::ClientConnection;
@@ -18,15 +16,13 @@ use crate::session::HttpSession;
 
 /// The maximum number of idle connections to one server.
 const IDLE_MAX: usize = 64;
-/// How long a connection may be idle. Load balancers of AWS forget one after 350 seconds.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// The idle connections of one section of the configuration.
 #[derive(Debug)]
 pub struct HttpPool {
     client: Arc<HttpClientSettings>,
-    /// By address, each with the time of its last use; the newest last.
-    idle: Mutex<BTreeMap<String, Vec<(ClientConnection, Instant)>>>,
+    /// By address; the one that was used last is at the end.
+    idle: Mutex<BTreeMap<String, Vec<ClientConnection>>>,
 }
 
 /// A session for one request. When it is dropped, its connection returns to the pool if the response was read to the end.
@@ -45,14 +41,13 @@ impl HttpPool {
 
     /// Returns a session for a request to the server at `address`, with the connection that was used last if one is idle.
     pub fn session<'a>(&'a self, address: &'a str) -> PooledSession<'a> {
-        let now = Instant::now();
         let mut idle = self.idle.lock();
         idle.retain(|_, connections| {
-            connections.retain(|(_, used_at)| now.duration_since(*used_at) < IDLE_TIME_MAX);
+            connections.retain(ClientConnection::is_usable);
             !connections.is_empty()
         });
         let mut session = HttpSession::new(Arc::clone(&self.client));
-        session.kept = idle.get_mut(address).and_then(Vec::pop).map(|(connection, _)| connection);
+        session.kept = idle.get_mut(address).and_then(Vec::pop);
         PooledSession { pool: self, address, session }
     }
 }
@@ -80,7 +75,7 @@ impl Drop for PooledSession<'_> {
         };
         let connections = idle.entry(self.address.to_owned()).or_default();
         if connections.len() < IDLE_MAX {
-            connections.push((connection, Instant::now()));
+            connections.push(connection);
         }
     }
 }

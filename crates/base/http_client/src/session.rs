@@ -1,6 +1,7 @@
 //! Sends requests to one server at a time over one connection.
 //!
-//! A connection is reused only after its response was read to the end; any interruption closes it.
+//! A connection is reused only after its response was read to the end; any interruption closes it. So do the statuses
+//! 401, 403 and 5xx, a change of the TLS files, and its age.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -154,7 +155,9 @@ impl HttpSession {
     async fn send_once(&mut self, requested: PendingRequest<'_>) -> Result<HttpResponse, HttpClientError> {
         let method = requested.method.clone();
         let url = requested.url.clone();
-        if let Some(mut kept) = self.kept.take().filter(|kept| kept.serves(&url)) {
+        if let Some(mut kept) = self.kept.take().filter(|kept| kept.serves(&url))
+            && kept.has_current_tls(&self.client).await
+        {
             let request = self.with_receipt(requested.request(&kept)?, requested.body);
             // The server may have closed it at this moment: that is no failure of the server.
             if kept.sender.ready().await.is_ok()
@@ -204,9 +207,9 @@ impl HttpSession {
         }
     }
 
-    /// Keeps the connection of a response that was read to its end.
+    /// Keeps the connection of a response that was read to its end, unless the status speaks against it.
     pub fn keep(&mut self, response: HttpResponse) {
-        self.kept = Some(response.connection);
+        self.kept = (!service::tcp::ends_connection(response.status())).then_some(response.connection);
     }
 }
 

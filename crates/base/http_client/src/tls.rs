@@ -1,11 +1,9 @@
-//! TLS as `tls_config` sets it. Files are read for each connection; the configuration built from them is cached while they stay
-//! the same.
+//! TLS as `tls_config` sets it. The configuration is built at its first use, and again when one of its files has changed.
 
 use std::sync::Arc;
 
 use config::http_client::{TlsClient, TlsVersion};
 use model::ErrorReason;
-use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
@@ -19,9 +17,11 @@ use rustls::{
     SupportedProtocolVersion,
 };
 use rustls_platform_verifier::Verifier;
+use service::files::{FollowedFiles, FollowedValue};
+use tokio::sync::OnceCell;
 
 use crate::HttpClientError;
-use crate::client::read;
+use crate::client::read_followed;
 
 /// Why a `tls_config` cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -36,49 +36,45 @@ enum TlsConfigError {
     Settings(#[from] Error),
 }
 
-/// The last TLS configuration, with the PEM texts from which it was built.
+/// The TLS configuration of a section.
 #[derive(Debug, Default)]
-pub(crate) struct TlsCache(Mutex<Option<(PemTexts, Arc<ClientConfig>)>>);
+pub(crate) struct TlsCache(OnceCell<Arc<FollowedValue<ClientConfig>>>);
 
 /// Certificates and key in PEM.
-#[derive(Clone, PartialEq, Eq, Default)]
+#[derive(Default)]
 struct PemTexts {
     authorities: Option<String>,
     identity: Option<(String, String)>,
 }
 
-impl std::fmt::Debug for PemTexts {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Texts(<secret>)")
+impl TlsCache {
+    /// Returns the TLS configuration for opening connections. It is the same `Arc` until the files change.
+    ///
+    /// # Errors
+    /// When the files have never been readable and valid.
+    pub(crate) async fn get(&self, tls: &TlsClient) -> Result<Arc<ClientConfig>, HttpClientError> {
+        Ok(self.0.get_or_try_init(|| follow(tls.clone())).await?.refresh().await)
     }
 }
 
-impl TlsCache {
-    /// Returns the TLS configuration for opening connections.
-    ///
-    /// # Errors
-    /// When a file cannot be read, or is invalid.
-    pub(crate) async fn get(&self, tls: &TlsClient) -> Result<Arc<ClientConfig>, HttpClientError> {
-        let mut texts = PemTexts::default();
-        if let Some(authorities) = &tls.authorities {
-            texts.authorities = Some(read(authorities).await?);
-        }
-        if let Some((certificate, key)) = &tls.identity {
-            texts.identity = Some((read(certificate).await?, read(key).await?));
-        }
-        if let Some((made_of, kept)) = &*self.0.lock()
-            && *made_of == texts
-        {
-            return Ok(kept.clone());
-        }
-        let made = make(tls, &texts).map_err(|error| {
-            let text = format!("tls_config: {}", service::chain(&error));
-            HttpClientError::BadRequest(ErrorReason::new(text, error))
-        })?;
-        let made = Arc::new(made);
-        *self.0.lock() = Some((texts, made.clone()));
-        Ok(made)
+async fn follow(tls: TlsClient) -> Result<Arc<FollowedValue<ClientConfig>>, HttpClientError> {
+    let followed =
+        service::blocking(move || FollowedValue::new("tls_config", move |files| load(&tls, files)));
+    followed.await.map_err(|error| HttpClientError::BadRequest(ErrorReason::from_cause(error)))?.map(Arc::new)
+}
+
+fn load(tls: &TlsClient, files: &mut FollowedFiles) -> Result<ClientConfig, HttpClientError> {
+    let mut texts = PemTexts::default();
+    if let Some(authorities) = &tls.authorities {
+        texts.authorities = Some(read_followed(authorities, files)?);
     }
+    if let Some((certificate, key)) = &tls.identity {
+        texts.identity = Some((read_followed(certificate, files)?, read_followed(key, files)?));
+    }
+    make(tls, &texts).map_err(|error| {
+        let text = format!("tls_config: {}", service::chain(&error));
+        HttpClientError::BadRequest(ErrorReason::new(text, error))
+    })
 }
 
 fn make(tls: &TlsClient, texts: &PemTexts) -> Result<ClientConfig, TlsConfigError> {

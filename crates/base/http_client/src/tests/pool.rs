@@ -1,4 +1,4 @@
-//! A server whose open connections fall silent, as behind a load balancer that has lost its state.
+//! Which connections are used again: after silence, after a refusal, and with age.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,6 +18,7 @@ struct ServerState {
     /// Connections are numbered from 0. Those below this number get no response.
     dead_below: AtomicUsize,
     swallowed: Notify,
+    status: AtomicUsize,
 }
 
 /// Answers each request with the number of its connection.
@@ -27,7 +28,8 @@ async fn serve(stream: TcpStream, number: usize, state: Arc<ServerState>) {
         if line.is_empty() && number < state.dead_below.load(Ordering::Relaxed) {
             state.swallowed.notify_one();
         } else if line.is_empty() {
-            let response = format!("HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n{number}");
+            let status = state.status.load(Ordering::Relaxed);
+            let response = format!("HTTP/1.1 {status} X\r\ncontent-length: 1\r\n\r\n{number}");
             lines.get_mut().write_all(response.as_bytes()).await.expect("the client waits");
         }
     }
@@ -41,18 +43,40 @@ async fn ask(pool: &HttpPool, url: &HttpUrl) -> usize {
     usize::from(session.read(response, 1).await.expect("a body")[0] - b'0')
 }
 
-#[tokio::test]
-async fn a_request_that_is_given_up_closes_the_idle_connections() {
+async fn start() -> (HttpPool, HttpUrl, Arc<ServerState>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url = HttpUrl::parse(&format!("http://{}/", listener.local_addr().expect("bound"))).expect("a URL");
-    let state = Arc::new(ServerState::default());
+    let state = Arc::new(ServerState { status: 200.into(), ..ServerState::default() });
     let shared = Arc::clone(&state);
     tokio::spawn(async move {
         for number in 0.. {
             tokio::spawn(serve(listener.accept().await.expect("a client").0, number, Arc::clone(&shared)));
         }
     });
-    let pool = HttpPool::new(HttpClientSettings::new(&HttpClient::default()));
+    (HttpPool::new(HttpClientSettings::new(&HttpClient::default())), url, state)
+}
+
+#[tokio::test]
+async fn a_connection_ends_with_a_refusal_or_a_server_error() {
+    for (status, next) in [(200, 0), (400, 0), (404, 0), (429, 0), (401, 1), (403, 1), (500, 1), (503, 1)] {
+        let (pool, url, state) = start().await;
+        state.status.store(status, Ordering::Relaxed);
+        assert_eq!([ask(&pool, &url).await, ask(&pool, &url).await], [0, next], "{status}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_in_steady_use_ends_with_its_age() {
+    let (pool, url, _) = start().await;
+    for expected in [0, 0, 1, 1, 2] {
+        assert_eq!(ask(&pool, &url).await, expected);
+        tokio::time::advance(service::tcp::CONNECTION_AGE_MAX / 2).await;
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_is_given_up_closes_the_idle_connections() {
+    let (pool, url, state) = start().await;
     let opened = join_all((0..4).map(|_| ask(&pool, &url))).await.into_iter().max().expect("four") + 1;
     assert!(ask(&pool, &url).await < opened, "a connection is used again");
     state.dead_below.store(opened, Ordering::Relaxed);

@@ -1,7 +1,7 @@
 //! A value that is built from files, and rebuilt when one of them changes.
 
 use std::convert::Infallible;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,11 +26,21 @@ impl FollowedFiles {
     /// As [`read`](super::read).
     pub fn read(&mut self, path: &Path) -> io::Result<Vec<u8>> {
         // Record the state first, so that the next check notices concurrent writes.
-        self.0.push((path.to_owned(), fingerprint(path)));
-        super::read(path)
+        let seen = fingerprint(path);
+        let read = super::read(path);
+        // A file may become readable without a change, as when the process was out of descriptors.
+        let is_settled = read.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::FileTooLarge);
+        self.0.push((path.to_owned(), seen.filter(|_| is_settled)));
+        read
     }
 
-    fn have_changed(&self) -> bool {
+    /// Records a file that a library is about to read.
+    pub fn watch(&mut self, path: &Path) {
+        self.0.push((path.to_owned(), fingerprint(path)));
+    }
+
+    /// Returns whether a file has changed since it was recorded.
+    pub fn have_changed(&self) -> bool {
         self.0.iter().any(|(path, seen)| fingerprint(path) != *seen)
     }
 }
@@ -43,6 +53,13 @@ pub struct FollowedValue<T> {
     make: Box<MakeValue<T>>,
     current: RwLock<Arc<T>>,
     files: Mutex<FollowedFiles>,
+    last_error: Mutex<Option<String>>,
+}
+
+impl<T> fmt::Debug for FollowedValue<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("FollowedValue").field(&self.what).finish()
+    }
 }
 
 impl<T> FollowedValue<T> {
@@ -57,7 +74,13 @@ impl<T> FollowedValue<T> {
         let mut files = FollowedFiles::default();
         let current = RwLock::new(Arc::new(make(&mut files)?));
         let make = move |files: &mut FollowedFiles| make(files).map_err(|error| error.to_string());
-        Ok(Self { what, make: Box::new(make), current, files: Mutex::new(files) })
+        Ok(Self {
+            what,
+            make: Box::new(make),
+            current,
+            files: Mutex::new(files),
+            last_error: Mutex::default(),
+        })
     }
 
     /// Returns the current value.
@@ -75,10 +98,13 @@ impl<T> FollowedValue<T> {
         match (self.make)(&mut read) {
             Ok(made) => {
                 *self.current.write() = Arc::new(made);
+                *self.last_error.lock() = None;
                 tracing::info!("{} reloaded", self.what);
             }
             Err(reason) => {
-                tracing::error!(error = reason, "{} not reloaded; keeping the previous one", self.what)
+                if self.last_error.lock().replace(reason.clone()).as_ref() != Some(&reason) {
+                    tracing::error!(error = reason, "{} not reloaded; keeping the previous one", self.what);
+                }
             }
         }
         *files = read;
@@ -86,16 +112,23 @@ impl<T> FollowedValue<T> {
 }
 
 impl<T: Send + Sync + 'static> FollowedValue<T> {
+    /// Checks the files now, and returns the current value. It is the same `Arc` until they change.
+    pub async fn refresh(self: &Arc<Self>) -> Arc<T> {
+        let has_no_files = self.files.try_lock().is_some_and(|files| files.0.is_empty());
+        let followed = Arc::clone(self);
+        if !has_no_files && let Err(error) = crate::blocking(move || followed.look()).await {
+            tracing::error!(%error, "cannot watch {}", self.what);
+        }
+        self.get()
+    }
+
     /// Checks the files twice per second until the token is cancelled.
     ///
     /// # Errors
     /// Never fails.
     pub async fn follow(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), Infallible> {
         while shutdown.run_until_cancelled(tokio::time::sleep(LOOK_INTERVAL)).await.is_some() {
-            let followed = Arc::clone(&self);
-            if let Err(error) = crate::blocking(move || followed.look()).await {
-                tracing::error!(%error, "cannot watch {}", self.what);
-            }
+            self.refresh().await;
         }
         Ok(())
     }
