@@ -62,9 +62,10 @@ impl RequestForwarder {
             ended_copies += usize::from(is_copy);
             match response {
                 Ok(response) if response.status() != StatusCode::SERVICE_UNAVAILABLE => return response,
-                // Another ingester would wait for the same shard.
+                // Another ingester would wait for the same shard. But one that has the write already may still store it.
                 Ok(response) if is_copy && self.role == MemberRole::Ingester && !request.body.is_empty() => {
-                    return response;
+                    ended_copies = COPIES_MAX;
+                    refusal = Some(response);
                 }
                 // This member cannot serve the request now, as when it is stopping. The next one may.
                 Ok(response) => refusal = Some(response),

@@ -7,6 +7,7 @@ use axum::routing::get;
 use cluster::{ClusterSettings, ControlCommand};
 use proto::connect::Connector;
 use session::SessionConfig;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::*;
@@ -200,4 +201,23 @@ async fn an_ingester_that_answers_only_its_probes_does_not_keep_a_write() {
         forward.demoted_until.lock().contains_key(&order[0]),
         "the next write goes to the other one first"
     );
+}
+
+#[tokio::test]
+async fn the_refusal_of_a_second_copy_does_not_win() {
+    let (slow, slow_address) = mute().await;
+    let (busy, busy_address) = mute().await;
+    tokio::spawn(async move {
+        let mut stream = busy.accept().await.expect("the second copy").0;
+        let mut request = Vec::new();
+        while !request.ends_with(&a_push().body) {
+            request.push(stream.read_u8().await.expect("a request"));
+        }
+        let refusal = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 503 Busy\r\ncontent-length: 0\r\n\r\n";
+        stream.write_all(refusal).await.expect("the querier waits");
+        // The querier hangs up when it has read the refusal.
+        drop(stream.read_to_end(&mut request).await);
+        axum::serve(slow, Router::new().fallback(async |_: Bytes| StatusCode::NO_CONTENT)).await
+    });
+    assert_eq!(forward("").send(&[slow_address, busy_address], &a_push()).await.status(), 204);
 }

@@ -17,7 +17,9 @@ use crate::AwsIdentity;
 const RENEWAL_LEAD: Duration = Duration::from_secs(300);
 /// The time limit of a fetch, and so the shortest interval between renewals.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
-/// The lifetime of keys without an expiry: a century.
+/// How often keys without an expiry are read again: their file may have been replaced.
+const REREAD_INTERVAL: Duration = Duration::from_secs(15);
+/// How long such keys are used while that fails: a century.
 const UNLIMITED: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// No credentials could be fetched. The message includes the SDK's causes, on one line.
@@ -93,7 +95,10 @@ impl AwsCredentials {
         });
         // A clock that is ahead must not cause a fetch for each request.
         let expires_at = fetched.expiry().unwrap_or(now + UNLIMITED).max(now + FETCH_TIMEOUT);
-        let renew_at = (expires_at - RENEWAL_LEAD).max(now + FETCH_TIMEOUT);
+        let renew_at = match fetched.expiry() {
+            Some(_) => (expires_at - RENEWAL_LEAD).max(now + FETCH_TIMEOUT),
+            None => now + REREAD_INTERVAL,
+        };
         *self.cached.lock() = Some(CachedKeys { keys: Arc::clone(&keys), renew_at, expires_at });
         Ok(keys)
     }

@@ -3,6 +3,8 @@
 //! The SDK's default chain is not used: it prefers the environment to a configured profile and the default profile to a pod's
 //! role, and takes the instance's role when a named profile is missing.
 
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use aws_config::ecs::EcsCredentialsProvider;
@@ -20,11 +22,15 @@ use aws_credential_types::Credentials;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{self, ProvideCredentials as _, SharedCredentialsProvider};
 use object_store::aws::AwsCredential;
+use service::files::FollowedFiles;
 
 use crate::transport::{StsTransport, sdk_client};
 
 /// Attempts of a request for credentials. Callers retry too, and their time limit would hide the reason.
 const ATTEMPTS_MAX: u32 = 2;
+/// Names a directory with a file for each of AWS's variables with keys, as a mounted Secret has. Unlike variables, files can change.
+const KEYS_DIR_VARIABLE: &str = "NORN_AWS_KEYS_DIR";
+const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 
 /// Whose credentials are wanted; without keys, profile and role, those of the process.
 #[derive(Debug, Default)]
@@ -67,7 +73,7 @@ impl AwsIdentity {
         if let Some(transport) = &self.transport {
             config = config.with_http_client(sdk_client(Arc::clone(transport)));
         }
-        let own = self.source(&config)?.provide_credentials().await?;
+        let own = self.source(&config).await?.provide_credentials().await?;
         let Some(role) = &self.role else { return Ok(own) };
         let sts = aws_config::from_env()
             .region(region)
@@ -84,7 +90,7 @@ impl AwsIdentity {
         assumed.build().await.provide_credentials().await
     }
 
-    fn source(&self, config: &ProviderConfig) -> Result<SharedCredentialsProvider, CredentialsError> {
+    async fn source(&self, config: &ProviderConfig) -> Result<SharedCredentialsProvider, CredentialsError> {
         let profile = |name: &str| {
             ProfileFileCredentialsProvider::builder().configure(config).profile_name(name).build()
         };
@@ -99,7 +105,9 @@ impl AwsIdentity {
             ))
         } else if let Some(name) = &self.profile {
             SharedCredentialsProvider::new(profile(name))
-        } else if variable("AWS_ACCESS_KEY_ID").is_some() {
+        } else if let Some(keys) = load_mounted_keys().await? {
+            SharedCredentialsProvider::new(keys)
+        } else if variable(KEY_ID).is_some() {
             SharedCredentialsProvider::new(EnvironmentVariableCredentialsProvider::new())
         } else if variable("AWS_WEB_IDENTITY_TOKEN_FILE").is_some() {
             SharedCredentialsProvider::new(
@@ -117,6 +125,33 @@ impl AwsIdentity {
             )
         })
     }
+}
+
+async fn load_mounted_keys() -> Result<Option<Credentials>, CredentialsError> {
+    let Some(dir) = variable(KEYS_DIR_VARIABLE).map(PathBuf::from) else { return Ok(None) };
+    service::blocking(move || read_keys(&dir)).await.map_err(CredentialsError::provider_error)?
+}
+
+/// Returns `None` for a directory without a key: its Secret may hold only other variables.
+fn read_keys(dir: &Path) -> Result<Option<Credentials>, CredentialsError> {
+    let invalid =
+        |reason: &str| CredentialsError::invalid_configuration(format!("{}: {reason}", dir.display()));
+    let mut files = FollowedFiles::default();
+    let mut read = |name: &str| match files.read(&dir.join(name)) {
+        Ok(bytes) => {
+            Ok(Some(String::from_utf8_lossy(&bytes).trim().to_owned()).filter(|text| !text.is_empty()))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(invalid(&format!("{name}: {error}"))),
+    };
+    let Some(key_id) = read(KEY_ID)? else { return Ok(None) };
+    let secret_key =
+        read("AWS_SECRET_ACCESS_KEY")?.ok_or_else(|| invalid("AWS_SECRET_ACCESS_KEY is missing"))?;
+    let token = read("AWS_SESSION_TOKEN")?;
+    if files.have_changed() {
+        return Err(invalid("the keys changed while they were read"));
+    }
+    Ok(Some(Credentials::new(key_id, secret_key, token, None, KEYS_DIR_VARIABLE)))
 }
 
 fn instance(config: &ProviderConfig) -> Result<ImdsCredentialsProvider, CredentialsError> {

@@ -3,6 +3,7 @@
 //! Source of the keys: Thanos `docs/storage.md`. Unsupported options are refused by name, so that a file copied
 //! from a Thanos fleet either works as written or says why not.
 
+mod keys;
 mod region;
 mod thanos;
 mod transport;
@@ -16,11 +17,13 @@ use aws_identity::{AwsCredentials, AwsIdentity, StsTransport};
 use base64::Engine;
 use model::{ErrorCause, ErrorReason};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
-use object_store::client::{HttpConnector as _, ReqwestConnector};
+use object_store::client::HttpClient;
 use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
+use service::files::{FollowedFiles, FollowedValue};
 
-use self::transport::BucketConnector;
+use self::keys::FollowedKeys;
+use self::transport::{BucketConnector, BucketTransport, TransportSettings};
 use self::upload::UploadSettings;
 use crate::bucket::open_bucket;
 use crate::error::BlockError;
@@ -79,6 +82,8 @@ pub struct S3Options {
     pub accepts_any_certificate: bool,
     /// Whether uploads carry a checksum header, which Object Lock demands and some stores refuse.
     pub sends_checksums: bool,
+    /// The file that has these settings. Its keys are read again when it changes.
+    pub source_file: Option<PathBuf>,
 }
 
 /// How a bucket encrypts objects.
@@ -118,6 +123,17 @@ impl std::fmt::Debug for S3Credentials {
     }
 }
 
+impl ObjectStoreConfig {
+    /// Makes the store follow the keys in the file from which this configuration was read, unless that is a pipe.
+    #[must_use]
+    pub fn with_source_file(mut self, file: &std::path::Path) -> Self {
+        if let Self::S3(s3) = &mut self {
+            s3.options.source_file = file.is_file().then(|| file.to_owned());
+        }
+        self
+    }
+}
+
 fn config_error(reason: impl Into<ErrorReason>) -> BlockError {
     BlockError::Config { reason: reason.into() }
 }
@@ -153,14 +169,8 @@ pub fn open_store(config: &ObjectStoreConfig) -> Result<Arc<dyn ObjectStore>, Bl
 pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
     let scheme = if s3.insecure { "http" } else { "https" };
     let host = if s3.virtual_hosted { format!("{}.{}", s3.bucket, s3.endpoint) } else { s3.endpoint.clone() };
-    let authorities = read_authorities(s3)?;
-    let client = client_options(s3, &authorities)?;
-    let uploads = UploadSettings {
-        silence_max: READ_TIMEOUT,
-        allows_http: s3.insecure,
-        accepts_any_certificate: s3.options.accepts_any_certificate,
-        authorities,
-    };
+    let settings = follow_settings(s3.clone())?;
+    let client = settings.get().options.clone();
     let retry = RetryConfig {
         backoff: BackoffConfig::default(),
         max_retries: REQUEST_RETRIES_MAX,
@@ -183,9 +193,10 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
     let region = region.unwrap_or_else(|| DEFAULT_REGION.to_owned());
     let mut builder = builder.with_region(&region);
     if s3.credentials == S3Credentials::Environment {
-        let identity =
-            AwsIdentity { region, transport: sts_transport(s3, &client)?, ..AwsIdentity::default() };
+        let identity = AwsIdentity { region, transport: sts_transport(s3)?, ..AwsIdentity::default() };
         builder = builder.with_credentials(Arc::new(AwsCredentials::new(identity)));
+    } else if let Some(file) = &s3.options.source_file {
+        builder = builder.with_credentials(Arc::new(FollowedKeys::open(s3.clone(), file.clone())?));
     }
     let builder = builder
         .with_bucket_name(&s3.bucket)
@@ -193,7 +204,7 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
         .with_config(AmazonS3ConfigKey::S3Endpoint, format!("{scheme}://{host}"))
         .with_virtual_hosted_style_request(s3.virtual_hosted)
         .with_client_options(client)
-        .with_http_connector(BucketConnector { uploads })
+        .with_http_connector(BucketConnector(open_transport(settings)?))
         .with_retry(retry);
     // The signature needs that hash anyway.
     let builder =
@@ -202,21 +213,39 @@ pub(crate) fn s3_builder(s3: &S3Config) -> Result<AmazonS3Builder, BlockError> {
 }
 
 /// A store behind a private authority usually has its STS behind the same one.
-fn sts_transport(s3: &S3Config, client: &ClientOptions) -> Result<Option<Arc<dyn StsTransport>>, BlockError> {
+fn sts_transport(s3: &S3Config) -> Result<Option<Arc<dyn StsTransport>>, BlockError> {
     if s3.options.authorities_file.is_none() && !s3.options.accepts_any_certificate {
         return Ok(None);
     }
     // The agents of pods and instances speak plain HTTP.
-    let client = ReqwestConnector::default().connect(&client.clone().with_allow_http(true));
-    let client =
-        client.map_err(|error| config_error(ErrorReason::with_context("http_config.tls_config", error)))?;
-    Ok(Some(Arc::new(client)))
+    let settings = follow_settings(S3Config { insecure: true, ..s3.clone() })?;
+    Ok(Some(Arc::new(open_transport(settings)?)))
+}
+
+fn open_transport(settings: FollowedValue<TransportSettings>) -> Result<HttpClient, BlockError> {
+    BucketTransport::open(settings)
+        .map_err(|error| config_error(ErrorReason::with_context("http_config", error)))
+}
+
+/// Returns the settings of connections, which change with `ca_file`.
+fn follow_settings(s3: S3Config) -> Result<FollowedValue<TransportSettings>, BlockError> {
+    FollowedValue::new("ca_file of the object store", move |files| {
+        let authorities = read_authorities(&s3, files)?;
+        let options = client_options(&s3, &authorities)?;
+        let uploads = UploadSettings {
+            silence_max: READ_TIMEOUT,
+            allows_http: s3.insecure,
+            accepts_any_certificate: s3.options.accepts_any_certificate,
+            authorities,
+        };
+        Ok(TransportSettings { options, uploads })
+    })
 }
 
 /// Returns the PEM of `ca_file`; empty without one.
-fn read_authorities(s3: &S3Config) -> Result<Vec<u8>, BlockError> {
+fn read_authorities(s3: &S3Config, files: &mut FollowedFiles) -> Result<Vec<u8>, BlockError> {
     let Some(file) = &s3.options.authorities_file else { return Ok(Vec::new()) };
-    std::fs::read(file).map_err(|error| path_error("http_config.tls_config.ca_file", file, error))
+    files.read(file).map_err(|error| path_error("http_config.tls_config.ca_file", file, error))
 }
 
 fn client_options(s3: &S3Config, authorities: &[u8]) -> Result<ClientOptions, BlockError> {

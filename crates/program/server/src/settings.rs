@@ -460,7 +460,11 @@ pub fn objstore(flag: Option<&Path>, norn: &NornConfig) -> Result<Option<ObjectS
         (None, _) => return Ok(None),
     };
     let objects = ObjectStoreConfig::from_thanos_yaml(&text);
-    objects.map(Some).map_err(|error| FatalError::usage(format!("{location}: {error}")))
+    let objects = objects.map_err(|error| FatalError::usage(format!("{location}: {error}")))?;
+    Ok(Some(match flag.or(given) {
+        Some(file) => objects.with_source_file(file),
+        None => objects,
+    }))
 }
 
 fn out_of_order_window_ms(config: &Config, block_duration_ms: u64) -> u64 {

@@ -198,6 +198,7 @@ impl RawS3 {
             authorities_file: Some(&tls.ca_file).filter(|file| !file.is_empty()).map(PathBuf::from),
             accepts_any_certificate: self.http_config.insecure_skip_verify || tls.insecure_skip_verify,
             sends_checksums: self.send_checksum.unwrap_or_else(|| self.endpoint.contains(".amazonaws.com")),
+            source_file: None,
         };
         let credentials = match (self.access_key.is_empty(), self.secret_key.is_empty()) {
             (true, true) => S3Credentials::Environment,

@@ -2,20 +2,28 @@
 //!
 //! - A read without a response after [`HEDGE_AFTER`] is sent again on a new connection, a few times. The first attempt goes on, so a slow bucket
 //!   still works. Writes are never sent twice here.
-//! - When that hedge wins, or a request times out, the idle connections are closed: they may lead to the same dead server.
+//! - A hedge that is refused does not win, and none is sent for [`OVERLOAD_PAUSE`] after the store said that it is overloaded.
+//! - When a hedge wins, or a request times out, the idle connections are closed: they may lead to the same dead server.
+//!   They are also closed after 401, 403 and 5xx, when `ca_file` changes, and with age.
 //! - Large uploads go through `upload`.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::select_ok;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
     ReqwestConnector,
 };
-use tokio::sync::{OnceCell, Semaphore};
+use reqwest::StatusCode;
+use service::files::FollowedValue;
+use service::tcp::{CONNECTION_AGE_MAX, ends_connection};
+use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
+use tokio::time::Instant;
 
 use super::upload::{UploadSettings, Uploader};
 
@@ -25,70 +33,132 @@ const HEDGE_AFTER: Duration = Duration::from_secs(2);
 const HEDGES_PER_READ_MAX: u32 = 3;
 /// The maximum number of hedges at once, so that a bucket that is slow for all gets little more load.
 const HEDGES_MAX: usize = 16;
+/// How long hedges wait after a status 429 or 503.
+const OVERLOAD_PAUSE: Duration = Duration::from_secs(5);
+/// The age at which connections end once one of them had a refusal. The library closes only all together, and a store that
+/// refuses many requests must not get a round of handshakes for each.
+const REFUSED_AGE_MAX: Duration = Duration::from_secs(5);
 /// A request with a longer body counts as a large upload.
 const SMALL_BODY_BYTES_MAX: usize = 64 << 10;
 
-/// Creates the HTTP client of a bucket.
+/// Hands the bucket's library a client that is made already.
 #[derive(Debug)]
-pub(super) struct BucketConnector {
+pub(super) struct BucketConnector(pub(super) HttpClient);
+
+/// What new connections are opened with.
+#[derive(Debug)]
+pub(super) struct TransportSettings {
+    pub(super) options: ClientOptions,
     pub(super) uploads: UploadSettings,
 }
 
+/// The HTTP client of a bucket.
 #[derive(Debug)]
-struct BucketTransport {
-    options: ClientOptions,
-    uploads: UploadSettings,
+pub(super) struct BucketTransport {
+    settings: Arc<FollowedValue<TransportSettings>>,
     /// Replacing them closes their idle connections; requests in flight go on.
     pools: Mutex<Arc<ConnectionPools>>,
-    /// Keeps no connection.
-    unpooled: OnceCell<HttpClient>,
     hedges: Semaphore,
+    overloaded_until: Mutex<Instant>,
 }
 
 /// Clients with idle connections. Each is made at its first use, since that reads the system's certificates.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct ConnectionPools {
+    settings: Arc<TransportSettings>,
+    created_at: Instant,
+    was_refused: AtomicBool,
     usual: OnceCell<HttpClient>,
     uploads: OnceCell<Uploader>,
+    /// Keeps no connection.
+    unpooled: OnceCell<HttpClient>,
 }
 
 impl HttpConnector for BucketConnector {
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        // This one is made at once, so that invalid options are reported at the start.
-        let usual = ReqwestConnector::default().connect(options)?;
-        let pools = ConnectionPools { usual: usual.into(), uploads: OnceCell::new() };
-        Ok(HttpClient::new(BucketTransport {
-            options: options.clone(),
-            uploads: self.uploads.clone(),
-            pools: Mutex::new(Arc::new(pools)),
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(self.0.clone())
+    }
+}
+
+impl ConnectionPools {
+    fn new(settings: Arc<TransportSettings>) -> Self {
+        Self {
+            settings,
+            created_at: Instant::now(),
+            was_refused: AtomicBool::new(false),
+            usual: OnceCell::new(),
+            uploads: OnceCell::new(),
             unpooled: OnceCell::new(),
-            hedges: Semaphore::new(HEDGES_MAX),
-        }))
+        }
+    }
+
+    fn is_expired(&self) -> bool {
+        let age_max =
+            if self.was_refused.load(Ordering::Relaxed) { REFUSED_AGE_MAX } else { CONNECTION_AGE_MAX };
+        self.created_at.elapsed() >= age_max
+    }
+
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if request.body().content_length() > SMALL_BODY_BYTES_MAX {
+            let uploader =
+                self.uploads.get_or_try_init(|| Uploader::new(self.settings.uploads.clone())).await?;
+            return uploader.send(request).await;
+        }
+        self.usual
+            .get_or_try_init(|| make_client(self.settings.options.clone()))
+            .await?
+            .execute(request)
+            .await
+    }
+
+    async fn send_unpooled(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let options = self.settings.options.clone().with_pool_max_idle_per_host(0);
+        self.unpooled.get_or_try_init(|| make_client(options)).await?.execute(request).await
     }
 }
 
 #[async_trait]
 impl HttpService for BucketTransport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let pools = Arc::clone(&self.pools.lock().expect("no code panics under this lock"));
+        let pools = self.current_pools().await;
         let response = if request.method().is_safe() {
             self.read(&pools, request).await
-        } else if request.body().content_length() > SMALL_BODY_BYTES_MAX {
-            pools.uploads.get_or_try_init(|| Uploader::new(self.uploads.clone())).await?.send(request).await
         } else {
-            self.send(&pools, request).await
+            pools.send(request).await
         };
-        if response.as_ref().is_err_and(|error| error.kind() == HttpErrorKind::Timeout) {
-            self.discard(&pools);
+        match &response {
+            Ok(response) => {
+                self.note_overload(response.status());
+                pools.was_refused.fetch_or(ends_connection(response.status()), Ordering::Relaxed);
+            }
+            Err(error) if error.kind() == HttpErrorKind::Timeout => self.discard(&pools),
+            Err(_) => {}
         }
         response
     }
 }
 
 impl BucketTransport {
-    async fn send(&self, pools: &ConnectionPools, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let client = pools.usual.get_or_try_init(|| make_client(self.options.clone())).await?;
-        client.execute(request).await
+    /// Creates a client without connections.
+    pub(super) fn open(settings: FollowedValue<TransportSettings>) -> object_store::Result<HttpClient> {
+        let mut pools = ConnectionPools::new(settings.get());
+        // This one is made at once, so that invalid options are reported at the start.
+        pools.usual = ReqwestConnector::default().connect(&pools.settings.options)?.into();
+        Ok(HttpClient::new(Self {
+            settings: Arc::new(settings),
+            pools: Mutex::new(Arc::new(pools)),
+            hedges: Semaphore::new(HEDGES_MAX),
+            overloaded_until: Mutex::new(Instant::now()),
+        }))
+    }
+
+    async fn current_pools(&self) -> Arc<ConnectionPools> {
+        let settings = self.settings.refresh().await;
+        let mut pools = self.pools.lock().expect("no code panics under this lock");
+        if pools.is_expired() || !Arc::ptr_eq(&pools.settings, &settings) {
+            *pools = Arc::new(ConnectionPools::new(settings));
+        }
+        Arc::clone(&pools)
     }
 
     async fn read(
@@ -97,26 +167,61 @@ impl BucketTransport {
         request: HttpRequest,
     ) -> Result<HttpResponse, HttpError> {
         let hedges = async {
-            tokio::time::sleep(HEDGE_AFTER).await;
-            select_ok((0..HEDGES_PER_READ_MAX).map(|earlier| Box::pin(self.hedge(request.clone(), earlier))))
-                .await
+            let mut open = FuturesUnordered::new();
+            let mut sent = 0;
+            loop {
+                tokio::select! {
+                    permit = self.wait_for_hedge(), if sent < HEDGES_PER_READ_MAX => {
+                        open.push(self.hedge(pools, request.clone(), permit));
+                        sent += 1;
+                    }
+                    Some(outcome) = open.next() => if outcome.is_some() { return outcome },
+                    else => return None,
+                }
+            }
         };
         tokio::select! {
             biased;
-            response = self.send(pools, request.clone()) => response,
-            // A hedge that fails leaves the first attempt running.
-            Ok((response, _)) = hedges => {
+            response = pools.send(request.clone()) => response,
+            // Hedges that fail leave the first attempt running.
+            Some(response) = hedges => {
                 self.discard(pools);
                 Ok(response)
             }
         }
     }
 
-    async fn hedge(&self, request: HttpRequest, earlier: u32) -> Result<HttpResponse, HttpError> {
-        tokio::time::sleep(HEDGE_AFTER * earlier).await;
-        let _permit = self.hedges.acquire().await.expect("the semaphore is never closed");
-        let options = self.options.clone().with_pool_max_idle_per_host(0);
-        self.unpooled.get_or_try_init(|| make_client(options)).await?.execute(request).await
+    /// Returns when a read may send its next hedge.
+    async fn wait_for_hedge(&self) -> SemaphorePermit<'_> {
+        loop {
+            tokio::time::sleep(HEDGE_AFTER).await;
+            let permit = self.hedges.acquire().await.expect("the semaphore is never closed");
+            if *self.overloaded_until.lock().expect("no code panics under this lock") <= Instant::now() {
+                return permit;
+            }
+        }
+    }
+
+    /// Returns the response, unless the hedge fails or is refused.
+    async fn hedge(
+        &self,
+        pools: &ConnectionPools,
+        request: HttpRequest,
+        _permit: SemaphorePermit<'_>,
+    ) -> Option<HttpResponse> {
+        let response = pools.send_unpooled(request).await.ok()?;
+        let status = response.status();
+        self.note_overload(status);
+        let is_refusal = ends_connection(status)
+            || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
+        (!is_refusal).then_some(response)
+    }
+
+    fn note_overload(&self, status: StatusCode) {
+        if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+            *self.overloaded_until.lock().expect("no code panics under this lock") =
+                Instant::now() + OVERLOAD_PAUSE;
+        }
     }
 
     /// Closes the idle connections, unless another request has done so since these pools were taken.
@@ -124,7 +229,7 @@ impl BucketTransport {
         let mut current = self.pools.lock().expect("no code panics under this lock");
         if Arc::ptr_eq(&current, pools) {
             tracing::info!("a connection to the object store was silent; closing the idle ones");
-            *current = Arc::default();
+            *current = Arc::new(ConnectionPools::new(self.settings.get()));
         }
     }
 }
@@ -137,7 +242,7 @@ async fn make_client(options: ClientOptions) -> Result<HttpClient, HttpError> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicUsize;
 
     use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
     use tokio::net::{TcpListener, TcpStream};
@@ -188,7 +293,11 @@ mod tests {
             accepts_any_certificate: false,
             authorities: Vec::new(),
         };
-        BucketConnector { uploads }.connect(&options.with_read_timeout(silence_max)).unwrap()
+        let options = options.with_read_timeout(silence_max);
+        let settings = FollowedValue::new::<HttpError>("settings", move |_| {
+            Ok(TransportSettings { options: options.clone(), uploads: uploads.clone() })
+        });
+        BucketTransport::open(settings.unwrap()).unwrap()
     }
 
     /// Returns the number of the connection that answered.
@@ -231,5 +340,57 @@ mod tests {
     async fn a_slow_upload_may_take_longer_than_a_silence() {
         let url = start(Arc::default()).await;
         assert_eq!(ask(&client(4 * PIECE_PAUSE), "PUT", &url, 16 * PIECE_BYTES).await.unwrap(), 0);
+    }
+
+    /// Reads a request without a body, and answers it with a status and a number.
+    async fn respond(stream: &mut TcpStream, status: u16, number: usize) {
+        let mut request = Vec::new();
+        while !request.ends_with(b"\r\n\r\n") {
+            request.push(stream.read_u8().await.unwrap());
+        }
+        let response = format!("HTTP/1.1 {status} X\r\ncontent-length: 3\r\n\r\n{number:3}");
+        stream.write_all(response.as_bytes()).await.unwrap();
+    }
+
+    async fn check_refused_hedge(status: u16, pause_min: Duration) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let server = tokio::spawn(async move {
+            let mut first = listener.accept().await.unwrap().0;
+            let mut hedge = listener.accept().await.unwrap().0;
+            let refused_at = Instant::now();
+            respond(&mut hedge, status, 1).await;
+            let _next_hedge = listener.accept().await.unwrap();
+            let pause = refused_at.elapsed();
+            respond(&mut first, 200, 0).await;
+            pause
+        });
+        assert_eq!(ask(&client(Duration::from_secs(300)), "GET", &url, 0).await.unwrap(), 0, "{status}");
+        assert!(server.await.unwrap() >= pause_min, "{status}");
+    }
+
+    #[tokio::test]
+    async fn a_refused_hedge_does_not_win_and_overload_delays_the_next() {
+        let cases =
+            [(408, Duration::ZERO), (500, Duration::ZERO), (429, OVERLOAD_PAUSE), (503, OVERLOAD_PAUSE)];
+        futures::future::join_all(cases.map(|(status, pause)| check_refused_hedge(status, pause))).await;
+    }
+
+    #[tokio::test]
+    async fn a_connection_ends_after_a_refusal() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let mut first = listener.accept().await.unwrap().0;
+            respond(&mut first, 503, 0).await;
+            tokio::spawn(serve(first, 0, Arc::default()));
+            serve(listener.accept().await.unwrap().0, 1, Arc::default()).await;
+        });
+        let client = client(Duration::from_secs(300));
+        assert_eq!(ask(&client, "PUT", &url, 0).await.unwrap(), 0);
+        tokio::time::pause();
+        tokio::time::advance(REFUSED_AGE_MAX).await;
+        tokio::time::resume();
+        assert_eq!(ask(&client, "PUT", &url, 0).await.unwrap(), 1);
     }
 }

@@ -71,7 +71,8 @@ impl BlockSource {
             |error: std::io::Error| FatalError::usage(format!("cannot read {}: {error}", location.display()));
         if fs::metadata(location).map_err(cannot)?.is_file() {
             let text = config::read_text(location).map_err(cannot)?;
-            let config = block::ObjectStoreConfig::from_thanos_yaml(&text);
+            let config = block::ObjectStoreConfig::from_thanos_yaml(&text)
+                .map(|config| config.with_source_file(location));
             let to_error =
                 |error: block::BlockError| FatalError::usage(format!("{}: {error}", location.display()));
             return Ok(Self::Bucket(block::open_store(&config.map_err(to_error)?).map_err(to_error)?));

@@ -215,5 +215,5 @@ fn incomplete(sizes: Sizes) -> String {
 fn config_of(file: &Path) -> Result<ObjectStoreConfig, FatalError> {
     let cannot = |error: &dyn std::fmt::Display| FatalError::usage(format!("{}: {error}", file.display()));
     let text = config::read_text(file).map_err(|error| cannot(&error))?;
-    ObjectStoreConfig::from_thanos_yaml(&text).map_err(|error| cannot(&error))
+    Ok(ObjectStoreConfig::from_thanos_yaml(&text).map_err(|error| cannot(&error))?.with_source_file(file))
 }
