@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use alerts::Alarm;
+use block::BlockError;
 use cluster::{
     BlockState, Catalogue, ClusterLevel, ControlCommand, ControlState, HistoryChange, LeaseFence,
     RetentionRules,
@@ -10,7 +12,7 @@ use cluster::{
 use futures::{FutureExt, StreamExt, stream};
 use model::time::format_duration_ms;
 use model::{BlockId, BlockMeta, TimestampMs};
-use session::{ClusterSession, SessionError};
+use session::{AlarmCheck, ClusterSession, SessionError};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -22,6 +24,8 @@ use crate::{CompactorConfig, CompactorError, plan};
 const LEASE: &str = "compactor/retention";
 /// Maximum number of concurrent deletions.
 const DELETES_MAX: usize = 8;
+/// For how many rounds deletions must fail before the alarm. One may have to wait for a manifest.
+const ROUNDS_BEFORE_ALARM: u32 = 5;
 
 /// Returns the limits for the log, such as `raw 15d, 5m 90d, 1h unlimited`.
 fn describe(rules: &RetentionRules) -> String {
@@ -81,9 +85,11 @@ impl RetentionWorker {
             warn!(%needed, "retention rules wait for a higher cluster level; see norn admin level");
         }
         let mut states = self.session.watch();
+        let mut alarm =
+            self.session.alarm_check(Alarm::DeletionsFailing, self.config.interval * ROUNDS_BEFORE_ALARM);
         loop {
             let seen = self.session.state();
-            match self.round(fence, TimestampMs::now()).await {
+            match self.round(fence, TimestampMs::now(), &mut alarm).await {
                 Ok(()) => {
                     self.metrics.last_success.set(TimestampMs::now().whole_seconds());
                 }
@@ -102,7 +108,12 @@ impl RetentionWorker {
         }
     }
 
-    async fn round(&self, fence: &LeaseFence, now_ms: TimestampMs) -> Result<(), CompactorError> {
+    async fn round(
+        &self,
+        fence: &LeaseFence,
+        now_ms: TimestampMs,
+        alarm: &mut AlarmCheck,
+    ) -> Result<(), CompactorError> {
         let state = self.session.state();
         self.metrics.rounds.inc();
         self.note(&state);
@@ -114,7 +125,9 @@ impl RetentionWorker {
             return Ok(());
         }
         self.retain(&state, now_ms, fence).await?;
-        self.collect(&state.catalogue, now_ms, fence).await
+        let failure = self.collect(&state.catalogue, now_ms, fence).await?;
+        alarm.report(failure.map(|error| service::chain(&error)));
+        Ok(())
     }
 
     fn note(&self, state: &ControlState) {
@@ -195,13 +208,14 @@ impl RetentionWorker {
         }
     }
 
-    /// Records new orphans, deletes the objects of old tombstones and orphans, and purges them.
+    /// Records new orphans, deletes the objects of old tombstones and orphans, and purges them. Returns the error of a
+    /// deletion that failed.
     async fn collect(
         &self,
         catalogue: &Catalogue,
         now_ms: TimestampMs,
         fence: &LeaseFence,
-    ) -> Result<(), CompactorError> {
+    ) -> Result<Option<BlockError>, CompactorError> {
         for command in
             plan::tombstones(&plan::unnoted_orphans(catalogue), "its job ended without it", now_ms, fence)
         {
@@ -215,6 +229,7 @@ impl RetentionWorker {
         let orphans =
             plan::deletable_orphans(catalogue, now_ms, delay_ms).into_iter().map(GarbageObjects::Orphan);
         let due: Vec<GarbageObjects> = blocks.chain(orphans).collect();
+        let mut failure = None;
         for garbage in due.chunks(COMMAND_BLOCKS_MAX) {
             if self.session.membership().is_none() {
                 return Err(CompactorError::Commit {
@@ -224,7 +239,8 @@ impl RetentionWorker {
             }
             let deletes: Vec<_> = garbage.iter().map(|garbage| self.delete(garbage).boxed()).collect();
             let deleted: Vec<_> = stream::iter(deletes).buffer_unordered(DELETES_MAX).collect().await;
-            let ids: Vec<BlockId> = deleted.into_iter().flatten().collect();
+            let ids: Vec<BlockId> = deleted.iter().flatten().copied().collect();
+            failure = deleted.into_iter().find_map(Result::err).or(failure);
             if ids.is_empty() {
                 continue;
             }
@@ -232,11 +248,11 @@ impl RetentionWorker {
             self.commit("purging blocks", &ControlCommand::PurgeBlocks { ids, fence: fence.clone() }).await?;
             info!(blocks = count, "deleted the objects of tombstoned blocks and of orphans");
         }
-        Ok(())
+        Ok(failure)
     }
 
     /// Deletes the objects of a block or orphan; returns its id if they are gone.
-    async fn delete(&self, garbage: &GarbageObjects) -> Option<BlockId> {
+    async fn delete(&self, garbage: &GarbageObjects) -> Result<BlockId, BlockError> {
         let objects = self.config.objects.as_ref();
         let (id, bytes, deleted) = match garbage {
             GarbageObjects::Block(meta) => {
@@ -250,12 +266,12 @@ impl RetentionWorker {
                 self.metrics.deleted.inc();
                 self.metrics.deleted_bytes.inc_by(bytes);
                 debug!(block = %id, "deleted a block");
-                Some(id)
+                Ok(id)
             }
             Err(error) => {
                 self.metrics.delete_failures.inc();
                 warn!(block = %id, error = service::chain(&error), "cannot delete a block; retrying");
-                None
+                Err(error)
             }
         }
     }

@@ -11,8 +11,9 @@ use model::{BlockId, BlockMeta, BlockRange, NodeId, ObjectMeta, ShardId, Timesta
 use object_store::local::LocalFileSystem;
 use proto::connect::Connector;
 use service::ServiceContext;
-use session::{ClusterSession, SessionConfig};
+use session::{AlarmMetrics, ClusterSession, SessionConfig};
 use tests::control::{CLUSTER, CONTROL_ADDRESS, MemControl};
+use tests::harness::until;
 
 use crate::plan::ConfiguredRetention;
 use crate::{Compactor, CompactorConfig, CompactorError};
@@ -60,6 +61,9 @@ impl RetentionBench {
             software: cluster::MemberRelease::own(),
         };
         let session = ClusterSession::new(session, self.connector.clone());
+        let alarms = AlarmMetrics::default();
+        context.metrics().register(|registry| alarms.register(registry));
+        session.count_alarms_in(&alarms);
         context.spawn("session", Arc::clone(&session).run(context.shutdown()));
         let compactor = Compactor::build(config, &context, session).await.expect("a valid configuration");
         compactor.start();
@@ -131,6 +135,15 @@ fn blocks(state: &ControlState) -> Vec<(u128, bool)> {
 
 fn holder(state: &ControlState) -> Option<NodeId> {
     state.leases.get(LEASE).map(|lease| lease.holder)
+}
+
+async fn until_deletion_alarms(context: &ServiceContext, count: u32) {
+    let line = format!("norn_alarm_causes{{alarm=\"NornDeletionsFailing\"}} {count}\n");
+    until(&line, async || {
+        let metrics = context.metrics().encode();
+        if metrics.contains(&line) { Ok(()) } else { Err(metrics) }
+    })
+    .await;
 }
 
 async fn stop(context: ServiceContext) {
@@ -209,7 +222,9 @@ async fn a_block_that_cannot_be_deleted_hinders_no_other() {
     assert_eq!(bench.has_objects(&good), [false, false]);
     let metrics = context.metrics().encode();
     assert!(!metrics.contains("norn_compactor_block_delete_failures_total 0\n"), "{metrics}");
+    until_deletion_alarms(&context, 1).await;
     std::fs::remove_dir_all(bench.path(&bad.series_object.key)).unwrap();
+    until_deletion_alarms(&context, 0).await;
     bench.control.wait(|state| blocks(state).is_empty()).await;
     stop(context).await;
 }

@@ -16,6 +16,7 @@ mod manifest_writer;
 pub(crate) mod metrics;
 pub mod owner;
 mod pages;
+mod refusals;
 pub(crate) mod rotating_key;
 mod store;
 pub(crate) mod verified;

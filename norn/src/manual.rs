@@ -93,6 +93,7 @@ pub(crate) static MANUAL: Manual = include_pages![
     "runbooks/NornClusterUnreachable.md",
     "runbooks/NornConfigurationRejected.md",
     "runbooks/NornControlGroupUnavailable.md",
+    "runbooks/NornDeletionsFailing.md",
     "runbooks/NornDiscoveryFails.md",
     "runbooks/NornDiskAlmostFull.md",
     "runbooks/NornHeadsAlmostFull.md",

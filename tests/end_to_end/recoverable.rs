@@ -98,3 +98,19 @@ async fn a_standby_fills_exactly_the_time_that_a_recovery_did_not_bring_back() {
     // A sender that lags by 41 minutes claims almost three more.
     assert!(values.len() >= 56 && values[20..].iter().all(|value| *value == 2.0), "{values:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archived_record_of_the_owner_is_written_again() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let s3 = MemS3::start().expect("a free port");
+    fs::write(dir.path().join("s3.yml"), s3.thanos_yaml("norn")).expect("a file");
+    let mut norn = begin(dir.path(), "data", &["--objstore.config-file=s3.yml", SHIP_EACH_SECOND]);
+    norn.ready().await;
+    until_recoverable(&norn).await;
+    s3.faults().archive(s3.keys().iter().find(|key| key.contains("cluster/owner/")).expect("an owner"));
+    until("a new record", async || match s3.faults().archived_count() {
+        0 => Ok(()),
+        count => Err(format!("{count} objects are archived")),
+    })
+    .await;
+}

@@ -22,7 +22,7 @@ pub(crate) const MANIFESTS: &str = "manifest";
 /// The name of the mark, which saves listing an empty bucket.
 pub(super) const MARK: &str = "cluster/founded";
 /// The object that is written to find out whether the bucket accepts writes.
-const WRITE_PROBE: &str = "cluster/probe";
+pub(super) const WRITE_PROBE: &str = "cluster/probe";
 /// The name of the note.
 const APPROVAL: &str = "recovery/approved";
 /// The prefix of manifests and logs that an operator gave up.

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterLevel, ControlState};
+use cluster::{Catalogue, ClusterLevel, ControlState};
 use consensus::{ConsensusError, RaftGroup};
 use model::{BlockMeta, TimestampMs};
 use object_store::path::Path;
@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use super::owner::BucketOwner;
 use super::pages::{self, ManifestError, StoredManifest};
-use crate::bucket::bootstrap;
+use crate::bucket::{bootstrap, refusals};
 
 /// How many blocks one check looks for. A bucket that was not copied lacks the first, and an outdated copy the newest.
 const BLOCKS_SOUGHT_MAX: usize = 64;
@@ -106,6 +106,8 @@ pub(crate) struct BucketFence {
     replica: Option<ControlReplica>,
     /// The manifest that was read last: it may have megabytes.
     cached: Mutex<Option<(ObjectMeta, StoredManifest)>>,
+    /// The version of the manifest that was the newest when the store was last found full. Locked during a test write.
+    full_at_version: tokio::sync::Mutex<Option<u64>>,
     status: watch::Sender<BucketStatus>,
 }
 
@@ -115,7 +117,14 @@ impl BucketFence {
         objects: Arc<dyn ObjectStore>,
         states: watch::Receiver<Arc<ControlState>>,
     ) -> Self {
-        Self { objects, states, replica: None, cached: Mutex::default(), status: watch::Sender::default() }
+        Self {
+            objects,
+            states,
+            replica: None,
+            cached: Mutex::default(),
+            full_at_version: tokio::sync::Mutex::default(),
+            status: watch::Sender::default(),
+        }
     }
 
     pub(crate) fn for_ingester(
@@ -181,15 +190,34 @@ impl BucketFence {
         if has_passed { Ok(()) } else { self.check().await.map(drop) }
     }
 
-    /// Checks, and also that a recovery would not miss the object.
+    /// Checks, and also that a recovery would not miss the object. In a full bucket no manifest can be written until something is
+    /// deleted, so there it is enough that the cluster has given up the block's samples.
     pub(crate) async fn check_deletion(&self, path: &Path) -> Result<(), FenceError> {
-        let Some(manifest) = self.check().await?.newest else { return Ok(()) };
-        let mut kept = manifest.state.catalogue.iter().filter(|entry| entry.is_needed());
+        let BucketView { state, newest, .. } = self.check().await?;
+        let Some(StoredManifest { state: manifest, .. }) = newest else { return Ok(()) };
         let key: &str = path.as_ref();
-        if kept.any(|entry| entry.meta.series_object.key == key || entry.meta.chunks_object.key == key) {
+        let needed = manifest.catalogue.iter().find(|entry| {
+            entry.is_needed() && (entry.meta.series_object.key == key || entry.meta.chunks_object.key == key)
+        });
+        let Some(needed) = needed else { return Ok(()) };
+        if !is_given_up(&needed.meta, &state.catalogue, &manifest.catalogue)
+            || !self.was_full(&manifest).await?
+        {
             return Err(FenceError::Needed(path.clone()));
         }
-        Ok(())
+        // What disks from the past have discarded may be wanted.
+        self.check_history(&manifest, &state).await
+    }
+
+    /// Returns whether the store has been full since a manifest. The finding lasts until the next manifest, because waiting
+    /// uploads take the room that the first deletion frees.
+    async fn was_full(&self, manifest: &ControlState) -> object_store::Result<bool> {
+        let mut full_at_version = self.full_at_version.lock().await;
+        if *full_at_version != Some(manifest.version) && refusals::is_full(&*self.objects).await? {
+            warn!("the bucket is full; deleting expired blocks without waiting for a manifest");
+            *full_at_version = Some(manifest.version);
+        }
+        Ok(*full_at_version == Some(manifest.version))
     }
 
     /// Records that the bucket has a part of this cluster's history that the disks lacked when the process started.
@@ -345,6 +373,14 @@ impl BucketFence {
             found => Ok(found),
         }
     }
+}
+
+/// Returns whether a block is discarded for good, and its samples cannot have moved to a block that the manifest lacks.
+fn is_given_up(block: &BlockMeta, current: &Catalogue, manifest: &Catalogue) -> bool {
+    let mut newer = current.iter().filter(|entry| entry.is_needed() && manifest.get(entry.meta.id).is_none());
+    current.get(block.id).is_some_and(|entry| !entry.is_needed())
+        && !newer
+            .any(|entry| entry.meta.range.start < block.range.end && block.range.start < entry.meta.range.end)
 }
 
 /// Returns the refusal if another cluster wrote the manifest.

@@ -12,7 +12,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use serde::{Deserialize, Serialize};
 
-use super::heartbeat;
+use super::{heartbeat, refusals};
 
 const OWNERS: &str = "cluster/owner";
 /// How many heartbeats must be missing before the owner counts as dead.
@@ -143,6 +143,7 @@ impl BucketOwner {
     pub(super) async fn is_intact(&self, objects: &dyn ObjectStore) -> object_store::Result<bool> {
         match objects.get(&self.path()).await {
             Ok(found) => Ok(serde_json::from_slice::<Self>(&found.bytes().await?).is_ok()),
+            Err(error) if refusals::is_archived(&error) => Ok(false),
             Err(object_store::Error::NotFound { .. }) => Ok(false),
             Err(error) => Err(error),
         }

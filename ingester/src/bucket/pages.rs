@@ -47,7 +47,14 @@ pub(crate) enum ManifestError {
     #[error("{0}")]
     Damaged(#[source] ErrorReason),
     #[error(transparent)]
-    Store(#[from] object_store::Error),
+    Store(object_store::Error),
+}
+
+impl From<object_store::Error> for ManifestError {
+    fn from(error: object_store::Error) -> Self {
+        // No retry would read an archived object, so it is written again like a damaged one.
+        if super::refusals::is_archived(&error) { damaged(error) } else { Self::Store(error) }
+    }
 }
 
 fn damaged(cause: impl Into<ErrorCause>) -> ManifestError {

@@ -1,5 +1,6 @@
 //! Faults that a test switches on and off while the server runs.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -15,6 +16,9 @@ pub struct FaultSwitches {
     conditions: AtomicU64,
     refuse_deletes: AtomicBool,
     required_header: Mutex<Option<&'static str>>,
+    is_full: AtomicBool,
+    /// The paths of archived objects.
+    archived: Mutex<BTreeSet<String>>,
 }
 
 /// How a server treats the conditions of a PUT.
@@ -67,8 +71,25 @@ impl FaultSwitches {
         *self.required_header.lock() = Some(name);
     }
 
+    /// Answers each PUT with 507 until [`FaultSwitches::clear`], as MinIO does on a full disk.
+    pub fn fill(&self) {
+        self.is_full.store(true, Ordering::SeqCst);
+    }
+
+    /// Answers each GET of an object with `InvalidObjectState` until it is written again, as after a lifecycle rule.
+    pub fn archive(&self, key: &str) {
+        self.archived.lock().insert(format!("/{}/{key}", super::BUCKET));
+    }
+
+    /// Returns how many objects are still archived.
+    pub fn archived_count(&self) -> usize {
+        self.archived.lock().len()
+    }
+
     /// Switches everything off.
     pub fn clear(&self) {
+        self.is_full.store(false, Ordering::SeqCst);
+        self.archived.lock().clear();
         self.slow_next.store(0, Ordering::SeqCst);
         self.slow_all.store(false, Ordering::SeqCst);
         self.delay_micros.store(0, Ordering::SeqCst);
@@ -76,6 +97,21 @@ impl FaultSwitches {
         self.set_put_conditions(PutConditions::Kept);
         self.refuse_deletes(false);
         *self.required_header.lock() = None;
+    }
+
+    /// Refuses a request if the store is full or the object is archived. A PUT takes its object out of the archive.
+    pub(super) fn check_storage(&self, method: &http::Method, path: &str) -> s3s::S3Result {
+        if method == http::Method::PUT {
+            if self.is_full.load(Ordering::SeqCst) {
+                let mut error = s3s::s3_error!(InternalError);
+                error.set_status_code(http::StatusCode::INSUFFICIENT_STORAGE);
+                return Err(error);
+            }
+            self.archived.lock().remove(path);
+        } else if method == http::Method::GET && self.archived.lock().contains(path) {
+            return Err(s3s::s3_error!(InvalidObjectState));
+        }
+        Ok(())
     }
 
     pub(super) fn refuses_put(&self, headers: &http::HeaderMap) -> bool {

@@ -75,6 +75,9 @@ async fn respond(
         let error = s3_error!(SlowDown, "Please reduce your request rate.");
         return error.to_http_response().map_err(|error| HttpError::new(Box::new(error)));
     }
+    if let Err(error) = shared.faults.check_storage(request.method(), request.uri().path()) {
+        return error.to_http_response().map_err(|error| HttpError::new(Box::new(error)));
+    }
     let is_put = request.method() == Method::PUT;
     if is_put && shared.faults.refuses_put(request.headers()) {
         return s3_error!(AccessDenied).to_http_response().map_err(|error| HttpError::new(Box::new(error)));

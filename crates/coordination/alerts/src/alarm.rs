@@ -20,13 +20,14 @@ pub enum Alarm {
     ClusterUnreachable,
     NoBlockPublished,
     BucketHeartbeatFailing,
+    DeletionsFailing,
     DiskAlmostFull,
     RedundancyLost,
 }
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::ControlGroupUnavailable,
         Self::RulesNotEvaluated,
         Self::RulesFailing,
@@ -36,6 +37,7 @@ impl Alarm {
         Self::ClusterUnreachable,
         Self::NoBlockPublished,
         Self::BucketHeartbeatFailing,
+        Self::DeletionsFailing,
         Self::DiskAlmostFull,
         Self::RedundancyLost,
     ];
@@ -54,6 +56,7 @@ impl Alarm {
             Self::ClusterUnreachable => "NornClusterUnreachable",
             Self::NoBlockPublished => "NornNoBlockPublished",
             Self::BucketHeartbeatFailing => "NornBucketHeartbeatFailing",
+            Self::DeletionsFailing => "NornDeletionsFailing",
             Self::DiskAlmostFull => "NornDiskAlmostFull",
             Self::RedundancyLost => "NornRedundancyLost",
         }
@@ -61,7 +64,10 @@ impl Alarm {
 
     fn severity(self) -> &'static str {
         match self {
-            Self::SamplesDropped | Self::ClusterUnreachable | Self::BucketHeartbeatFailing => "warning",
+            Self::SamplesDropped
+            | Self::ClusterUnreachable
+            | Self::BucketHeartbeatFailing
+            | Self::DeletionsFailing => "warning",
             _ => "critical",
         }
     }
@@ -81,6 +87,7 @@ impl Alarm {
             Self::BucketHeartbeatFailing => {
                 "The bucket cannot be written: no block can be published, and queries of older data may fail."
             }
+            Self::DeletionsFailing => "Old blocks cannot be deleted, so the bucket keeps growing.",
             Self::DiskAlmostFull => "The disk of an ingester is almost full.",
             Self::RedundancyLost => {
                 "An ingester is down, and the cluster would not survive the loss of another."

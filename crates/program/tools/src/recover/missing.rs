@@ -35,7 +35,7 @@ pub(super) async fn check(
     if flags.accept_missing {
         return Ok(writeln!(out, "{error}: exclude them with norn bucket forget once the cluster runs.")?);
     }
-    let remedy =
-        "restore their objects, or use --from-blocks if the manifest is outdated, or --accept-missing";
+    let remedy = "restore their objects, or use --from-blocks if the manifest is outdated, or --accept-missing \
+                  if they are lost or retention deleted them from a full bucket";
     Err(FatalError::failed(format!("{error}: {remedy}")).into())
 }
