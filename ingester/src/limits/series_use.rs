@@ -1,8 +1,8 @@
 //! Tracks the series per value of the limited label: how many, how fast they grow, and what they are. Used for metrics, the
 //! page, and senders whose series are refused.
 //!
-//! Counts come from the heads' own postings, which the limits go by as well, so what is shown is what is counted. Every replica
-//! remembers counts of the last hour; a new leader therefore knows how a team grew.
+//! Counts come from the heads' own postings, less the series that have ended. The limits go by the same,
+//! so what is shown is what is counted. Every replica remembers counts of the last hour; a new leader therefore knows how a team grew.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt::Write as _;
@@ -135,7 +135,7 @@ impl SeriesUse {
         };
         let limits = replica.limits();
         let label = &limits.limits.label;
-        let mut general = general_reason(&limits, replica.head().stats().series);
+        let mut general = general_reason(&limits, replica.head().counted_series());
         let mut refused = BTreeMap::<&str, u64>::new();
         for index in counted_series(&batch) {
             if outcome.declared_refs.get(index) == Some(&None) {
@@ -182,7 +182,7 @@ impl SeriesUse {
         let limits = self.shards.get(shard).map(|replica| replica.limits()).unwrap_or_default();
         let label = limits.limits.label.clone();
         let counts = if label.is_empty() { Vec::new() } else { head.value_counts(&label, values_max) };
-        let series = head.stats().series;
+        let series = head.counted_series();
         let is_total_reached = is_at_total(&limits, series);
         let now = Instant::now();
         let value = |(index, count): (usize, NameCount)| {
@@ -247,7 +247,7 @@ fn look_at(head: &Head, limits: &ShardLimits) -> (u64, Vec<NameCount>, HashMap<S
         .filter(|count| is_above_half(count.series, limits.limits.for_value(&count.name), limits));
     let makeups =
         near.take(MAKEUPS_MAX).map(|count| (count.name.clone(), head.makeup(label, &count.name))).collect();
-    (head.stats().series, counts, makeups)
+    (head.counted_series(), counts, makeups)
 }
 
 fn is_above_half(series: u64, max: u64, limits: &ShardLimits) -> bool {

@@ -260,6 +260,7 @@ fn head_limits(shard_limits: &ShardLimits) -> HeadLimits {
         total_max: shard_limits.part(shard_limits.limits.total),
         is_full: shard_limits.is_full,
         capacity: shard_limits.capacity,
+        exempts_ended: shard_limits.exempts_ended,
     }
 }
 

@@ -40,6 +40,8 @@ impl ClusterLevel {
     pub const ALERT_STATE: Self = Self(1);
     /// Since this level the shards' logs hold series limits.
     pub const SERIES_LIMITS: Self = Self(2);
+    /// Since this level series that ended with a staleness marker leave the series limits.
+    pub const ENDED_SERIES: Self = Self(7);
     /// Since this level heads keep the end of a published window.
     pub const KEPT_SAMPLES: Self = Self(2);
     /// Since this level silent HA pairs make room for new ones, and a pair's name includes its resource and shard.

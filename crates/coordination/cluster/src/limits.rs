@@ -67,6 +67,9 @@ pub struct ShardLimits {
     /// How many series the head can hold; `None` for the two million of earlier releases. Level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<u64>,
+    /// Whether series that have ended leave the limits. Level 7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exempts_ended: bool,
 }
 
 impl ShardLimits {
@@ -116,7 +119,8 @@ impl ControlState {
         }
         let published_ms = self.catalogue.published_until_ms(shard);
         let slots = self.shard_map.slots_held(shard, published_ms);
-        ShardLimits { limits: Arc::clone(&self.series_limits), slots, is_full, capacity }
+        let exempts_ended = self.level >= ClusterLevel::ENDED_SERIES && !self.series_limits.is_default();
+        ShardLimits { limits: Arc::clone(&self.series_limits), slots, is_full, capacity, exempts_ended }
     }
 }
 
@@ -182,7 +186,12 @@ mod tests {
 
     #[test]
     fn what_a_log_is_told_has_golden_bytes() {
-        let reported = ShardLimits { limits: Arc::new(limits()), slots: 1024, is_full: true, capacity: None };
+        let exempting = ShardLimits { slots: 7, exempts_ended: true, ..ShardLimits::default() };
+        let golden = br#"{"series":0,"total":0,"slots":7,"exempts_ended":true}"#;
+        assert_eq!(exempting.encode(), golden);
+        assert_eq!(ShardLimits::decode(golden).ok(), Some(exempting));
+        let reported =
+            ShardLimits { limits: Arc::new(limits()), slots: 1024, is_full: true, ..ShardLimits::default() };
         let golden = r#"{"label":"namespace","series":1000,"overrides":{"payments":5000},"total":0,"slots":1024,"is_full":true}"#;
         assert_eq!(String::from_utf8(reported.encode()).as_deref(), Ok(golden));
         assert_eq!(ShardLimits::decode(golden.as_bytes()), Ok(reported));

@@ -157,8 +157,18 @@ impl Head {
     /// A full head also takes no metadata, and drops excess metadata and the exemplars of series that have left.
     pub fn set_limits(&self, limits: HeadLimits) {
         let mut state = self.state.write();
+        let counts_alike =
+            state.limits.exempts_ended == limits.exempts_ended && state.limits.label == limits.label;
         state.limits = limits;
+        if !counts_alike {
+            state.recount_ended();
+        }
         state.shed_if_full();
+    }
+
+    /// Returns how many series count towards the total limit.
+    pub fn counted_series(&self) -> u64 {
+        self.state.read().counted_total()
     }
 
     /// Returns whether it holds a series.

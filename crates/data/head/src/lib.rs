@@ -25,6 +25,7 @@ mod census;
 mod chunk_log;
 mod chunk_table;
 mod deltas;
+mod ended;
 mod error;
 mod exemplars;
 mod freeze;

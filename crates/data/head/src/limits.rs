@@ -13,6 +13,7 @@ use model::{FloatHistogram, LabelSet, SampleValue};
 
 use crate::index::HeadIndex;
 use crate::series::MemSeries;
+use crate::state::HeadState;
 
 /// Metrics that the scraper itself writes for each target. A team at its limit must still see whether its targets are
 /// up, new ones too.
@@ -63,6 +64,8 @@ pub struct HeadLimits {
     pub is_full: bool,
     /// How many series the head may hold; `None` leaves it at [`crate::HeadConfig::series_max`].
     pub capacity: Option<u64>,
+    /// Whether series that ended with a staleness marker leave the total limit and those of values.
+    pub exempts_ended: bool,
 }
 
 impl HeadLimits {
@@ -72,16 +75,21 @@ impl HeadLimits {
     }
 
     /// Checks that one more series may be added.
-    pub(crate) fn check(&self, index: &HeadIndex, labels: &LabelSet) -> Result<(), RefusalKind> {
+    pub(crate) fn check(&self, head: &HeadState, labels: &LabelSet) -> Result<(), RefusalKind> {
+        let index = &head.index;
         if self.is_full && !fits_full_head(index, labels) {
             return Err(RefusalKind::HeadsFull);
         }
-        if self.total_max > 0 && is_at_limit(index.all().len(), self.total_max, labels) {
+        if self.total_max > 0 && is_at_limit(head.counted_total(), self.total_max, labels) {
             return Err(RefusalKind::OverTotal);
         }
         let value = if self.label.is_empty() { "" } else { labels.get(&self.label) };
         let series_max = if value.is_empty() { 0 } else { self.for_value(value) };
-        if series_max > 0 && is_at_limit(index.series_of(&self.label, value), series_max, labels) {
+        if series_max == 0 {
+            return Ok(());
+        }
+        let counted = index.series_of(&self.label, value) - head.exempt_of(&self.label, value);
+        if is_at_limit(counted, series_max, labels) {
             return Err(RefusalKind::OverLabelLimit);
         }
         Ok(())

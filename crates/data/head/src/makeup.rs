@@ -32,12 +32,18 @@ type Sample = Vec<Box<[u32]>>;
 
 impl Head {
     /// Returns the values of a label with the most series, at most `values_max`, the largest first. Linear in the label's values.
+    /// The counts are those that limits go by, without the series that are exempt.
     pub fn value_counts(&self, label: &str, values_max: usize) -> Vec<NameCount> {
         self.look(|look| {
             let Some(id) = look.state().index.name_id(label) else { return Ok(Vec::new()) };
             let (_, mut pairs) = count_name(look, id)?;
             keep_largest(&mut pairs, values_max);
-            named(look, &pairs, |index, pair| index.value(pair).to_owned())
+            let mut counts = named(look, &pairs, |index, pair| index.value(pair).to_owned())?;
+            for count in &mut counts {
+                count.series = count.series.saturating_sub(look.state().exempt_of(label, &count.name));
+            }
+            counts.sort_by_key(|count| std::cmp::Reverse(count.series));
+            Ok(counts)
         })
     }
 

@@ -15,6 +15,7 @@ use model::{LabelSet, SeriesRef, TimeRange, TimestampMs};
 
 pub(crate) use self::append::{AnySample, SampleVerdict};
 use crate::chunk_log::ChunkStore;
+use crate::ended::EndedSeries;
 use crate::exemplars::ExemplarStore;
 use crate::freeze::FreezeState;
 use crate::handoff::HandoffSample;
@@ -33,6 +34,7 @@ use crate::{HeadConfig, RecentDeltas};
 pub(crate) struct HeadState {
     config: HeadConfig,
     pub(crate) limits: HeadLimits,
+    pub(crate) ended: EndedSeries,
     /// See [`crate::Head::set_late_window`].
     pub(crate) late_window_ms: Option<i64>,
     /// See [`crate::Head::enable_strict_rules`].
@@ -79,6 +81,7 @@ impl HeadState {
         Self {
             config,
             limits: HeadLimits::default(),
+            ended: EndedSeries::default(),
             late_window_ms: None,
             is_strict: false,
             recent_deltas: Arc::new(RecentDeltas::new(TimestampMs::MIN)),
@@ -155,7 +158,7 @@ impl HeadState {
         }
         // Any other batch without samples declares series that a split has moved here: they are not new.
         if batch.is_reservation() || !batch.samples().is_empty() {
-            self.limits.check(&self.index, labels)?;
+            self.limits.check(self, labels)?;
         }
         Ok(self.add(hash, labels))
     }

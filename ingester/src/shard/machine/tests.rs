@@ -227,7 +227,7 @@ fn series_that_a_split_moves_pass_limits_until_the_head_is_at_its_maximum() {
         limits: Arc::new(limits),
         slots: model::ids::SLOT_COUNT,
         is_full: true,
-        capacity: None,
+        ..ShardLimits::default()
     };
     log.apply(&ShardCommand::Limit { stamp_ms: TimestampMs(0), limits });
     assert_eq!(append_of_team(&mut log, "a", "moved_0"), Some(batch::RefusalKind::HeadsFull));

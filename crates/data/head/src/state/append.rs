@@ -7,6 +7,7 @@ use model::{LabelSet, SampleValue, SeriesRef, TimeRange, TimestampMs};
 use super::HeadState;
 use crate::HeadConfig;
 use crate::chunk_log::ChunkStore;
+use crate::ended::has_ended;
 use crate::handoff::HandoffSample;
 use crate::limits::{HeadLimits, SeriesRefusals};
 use crate::schedule::FirstChunk;
@@ -25,6 +26,13 @@ pub(crate) enum SampleVerdict {
 }
 
 impl SampleVerdict {
+    fn conflict_with(known: &SampleValue) -> Self {
+        Self::Conflicting(match known {
+            SampleValue::Float(float) => ExistingSample::Float(*float),
+            SampleValue::Histogram(_) => ExistingSample::Histogram,
+        })
+    }
+
     fn count(self, position: u32, outcome: &mut BatchOutcome) {
         match self {
             Self::Accepted => outcome.accepted += 1,
@@ -234,12 +242,7 @@ impl HeadState {
                 Some(_) if is_in_order_only && series.newest_ms() > Some(time_ms) => {
                     return Some(SampleVerdict::Refused(RefusalKind::OutOfOrder));
                 }
-                Some(SampleValue::Float(float)) => {
-                    return Some(SampleVerdict::Conflicting(ExistingSample::Float(float)));
-                }
-                Some(SampleValue::Histogram(_)) => {
-                    return Some(SampleVerdict::Conflicting(ExistingSample::Histogram));
-                }
+                Some(known) => return Some(SampleVerdict::conflict_with(&known)),
                 None => {}
             }
         }
@@ -272,7 +275,11 @@ impl HeadState {
             sample.insert_late(time_ms, series, &mut self.store);
         } else {
             let first_chunk = FirstChunk { schedule: self.schedule, slot: series_ref.0 as u32 };
+            let ends_or_resumes = self.limits.exempts_ended && has_ended(series) != sample.is_marker();
             sample.append(time_ms, series, first_chunk, &mut self.store);
+            if ends_or_resumes {
+                self.ended.record_change(series, &self.index, &self.limits);
+            }
         }
         self.chunk_bytes = self.chunk_bytes + series.size_bytes() - before;
         self.samples += 1;

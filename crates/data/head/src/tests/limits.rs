@@ -220,3 +220,66 @@ fn deleted_series_leave_alike_on_a_replica_from_a_snapshot() {
         );
     }
 }
+
+/// Sends a value for the ten series of a pod; returns how many were accepted.
+fn scrape_pod(head: &Head, pod: &str, time_ms: i64, value: f64) -> u64 {
+    let mut builder = BatchBuilder::new();
+    for metric in 0..10 {
+        let index = builder.declare(&team_series("a", &format!("m{metric}"), pod));
+        builder.push_declared(index, TimestampMs(time_ms), value);
+    }
+    apply(head, builder).accepted
+}
+
+#[test]
+fn ended_series_leave_a_limit_within_bounds() {
+    let marker = FloatHistogram::stale().sum;
+    let by_team = HeadLimits { label: "team".to_owned(), series_max: 10, ..HeadLimits::default() };
+    for earlier in [by_team, HeadLimits { total_max: 10, ..HeadLimits::default() }] {
+        let head = Arc::new(Head::new(CONFIG));
+        head.set_limits(earlier.clone());
+        assert_eq!([scrape_pod(&head, "first", 1, 1.0), scrape_pod(&head, "first", 2, marker)], [10, 10]);
+        assert_eq!(scrape_pod(&head, "second", 3, 1.0), 0, "logs of earlier releases replay as they were");
+        let limits = HeadLimits { exempts_ended: true, ..earlier };
+        head.set_limits(limits.clone());
+        assert_eq!([scrape_pod(&head, "second", 3, 1.0), scrape_pod(&head, "second", 4, marker)], [10, 10]);
+        let restored = super::support::restored(&head, CONFIG);
+        restored.set_limits(limits);
+        for replica in [restored, head] {
+            for (pod, time_ms, value, accepted) in [
+                // A series that begins again counts again.
+                ("second", 5, 1.0, 10),
+                ("third", 5, 1.0, 0),
+                ("second", 6, marker, 10),
+                ("third", 7, 1.0, 10),
+                ("third", 8, marker, 10),
+                // The head has three times the limit.
+                ("fourth", 9, 1.0, 0),
+            ] {
+                assert_eq!(scrape_pod(&replica, pod, time_ms, value), accepted, "{pod} at {time_ms}");
+            }
+            replica.drop_before(TimestampMs(7));
+            assert_eq!(
+                [scrape_pod(&replica, "fourth", 9, 1.0), scrape_pod(&replica, "fifth", 9, 1.0)],
+                [10, 0]
+            );
+            assert_eq!(replica.counted_series(), 10);
+        }
+    }
+}
+
+#[test]
+fn the_count_of_a_team_leaves_out_its_ended_histograms() {
+    let head = Head::new(CONFIG);
+    head.set_limits(HeadLimits {
+        label: "team".to_owned(),
+        series_max: 20,
+        exempts_ended: true,
+        ..HeadLimits::default()
+    });
+    for pod in ["old", "new"] {
+        assert_eq!(append(&head, &team_series("a", "m0", pod), 1, 3), None);
+    }
+    scrape_pod(&head, "old", 2, FloatHistogram::stale().sum);
+    assert_eq!(head.value_counts("team", 1)[0].series, 1);
+}
