@@ -105,7 +105,8 @@ async fn read_message(request: Request<Body>, memory: &RequestMemory) -> Result<
     let body =
         request_body::read_prefixed_body(request.into_body(), announced_bytes, bytes_max, memory).await;
     let body = body.map_err(|error| match error {
-        BodyError::TooLarge(_) => Status::out_of_range(error.to_string()),
+        // Exporters retry on this status only if it comes with a delay.
+        BodyError::TooLarge(_) => Status::resource_exhausted(error.to_string()),
         BodyError::Unreadable(reason) => Status::invalid_argument(reason),
         BodyError::Late => Status::deadline_exceeded(error.to_string()),
         BodyError::Memory(_) => Status::unavailable(error.to_string()),
@@ -192,8 +193,8 @@ mod tests {
         for (sent, expected) in [
             (Vec::new(), Code::DeadlineExceeded),
             (prefix(MESSAGE_BYTES_MAX), Code::DeadlineExceeded),
-            (prefix(MESSAGE_BYTES_MAX + 1), Code::OutOfRange),
-            (vec![0; PREFIX_BYTES + MESSAGE_BYTES_MAX + 1], Code::OutOfRange),
+            (prefix(MESSAGE_BYTES_MAX + 1), Code::ResourceExhausted),
+            (vec![0; PREFIX_BYTES + MESSAGE_BYTES_MAX + 1], Code::ResourceExhausted),
         ] {
             assert_eq!(read("identity", stalled_after(sent), RequestMemory::default()).await, Err(expected));
         }

@@ -49,6 +49,8 @@ async fn a_reload_blocks_queries_and_drops_pushed_metrics() {
         .data("/api/v1/query", &[("query", "count(junk)"), ("count_usage", "false")])
         .await
         .expect("an answer");
+    let preview = [("query", r#"avg(junk{__ignore_usage__=""})"#)];
+    own.api.data("/api/v1/query", &preview).await.expect("an answer");
     let usage = until("the usage", async || own.api.data("/api/v1/status/usage", &[]).await).await;
     let proposed = usage["relabelConfig"].as_str().expect("junk is unread");
 

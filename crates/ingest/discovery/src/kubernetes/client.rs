@@ -17,9 +17,11 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use http_client::{HttpClientError, HttpRequestHead, HttpSession};
 use kube::client::Body;
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config, Error};
+use service::files::{FollowedFiles, FollowedValue};
 use service::{blocking, chain};
+use tokio::sync::OnceCell;
 use tower::BoxError;
 
 use crate::providers::http::AGENT;
@@ -55,9 +57,51 @@ pub(super) async fn connect(server: &KubernetesServer) -> anyhow::Result<Client>
     }
 }
 
+/// One version of a kubeconfig and of the files that it names.
+struct LoadedKubeconfig {
+    kubeconfig: Kubeconfig,
+    client: OnceCell<Client>,
+}
+
+impl LoadedKubeconfig {
+    fn read(file: &Path, files: &mut FollowedFiles) -> Result<Self, KubeconfigError> {
+        files.watch(file);
+        let kubeconfig = Kubeconfig::read_from(file)?;
+        let clusters = kubeconfig.clusters.iter().flat_map(|named| &named.cluster);
+        let users = kubeconfig.auth_infos.iter().flat_map(|named| &named.auth_info);
+        let authorities = clusters.map(|cluster| &cluster.certificate_authority);
+        let credentials =
+            users.flat_map(|user| [&user.client_certificate, &user.client_key, &user.token_file]);
+        for path in authorities.chain(credentials).flatten() {
+            files.watch(Path::new(path));
+        }
+        Ok(Self { kubeconfig, client: OnceCell::new() })
+    }
+
+    async fn client(&self) -> anyhow::Result<&Client> {
+        self.client.get_or_try_init(|| make_client(self.kubeconfig.clone())).await
+    }
+}
+
+/// Returns a client that sends each request with the kubeconfig as it is then.
 async fn from_kubeconfig(file: &Path) -> anyhow::Result<Client> {
     let path = file.to_owned();
-    let kubeconfig = blocking(move || Kubeconfig::read_from(path)).await??;
+    let read = move |files: &mut FollowedFiles| LoadedKubeconfig::read(&path, files);
+    let followed = Arc::new(blocking(move || FollowedValue::new("kubeconfig", read)).await??);
+    let namespace = followed.get().client().await?.default_namespace().to_owned();
+    let service = tower::service_fn(move |request| send_by_kubeconfig(Arc::clone(&followed), request));
+    Ok(Client::new(service, namespace))
+}
+
+async fn send_by_kubeconfig(
+    kubeconfig: Arc<FollowedValue<LoadedKubeconfig>>,
+    request: Request<Body>,
+) -> Result<Response<Body>, BoxError> {
+    let loaded = kubeconfig.refresh().await;
+    Ok(loaded.client().await?.send(request).await?)
+}
+
+async fn make_client(kubeconfig: Kubeconfig) -> anyhow::Result<Client> {
     let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
     // Each request gets a connection of its own, as in `send`. After a timeout, the library would try its idle ones in turn.
     config.headers.push((CONNECTION, HeaderValue::from_static("close")));

@@ -10,7 +10,7 @@ use config::schema::{SpannedText, texts};
 use config::section;
 use futures::future::join_all;
 use hickory_resolver::TokioResolver;
-use hickory_resolver::proto::rr::{RData, RecordType};
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
 
 use super::{Provider, ProviderCheck};
 use crate::DiscoveryError;
@@ -155,7 +155,9 @@ async fn look_up_one(
     port: u16,
     resolver: &TokioResolver,
 ) -> anyhow::Result<Arc<TargetGroup>> {
-    let records = match resolver.lookup(name, record_type).await {
+    // The resolver would take text for an international name, in which an underscore is invalid.
+    let parsed = Name::from_str_relaxed(name).with_context(|| format!("could not resolve {name:?}"))?;
+    let records = match resolver.lookup(parsed, record_type).await {
         Ok(found) => found.answers().iter().map(|record| record.data.clone()).collect(),
         Err(error) if error.is_no_records_found() || error.is_nx_domain() => Vec::new(),
         Err(error) => return Err(error).context(format!("could not resolve {name:?}")),
@@ -178,15 +180,15 @@ fn target(name: &str, port: u16, record: &RData) -> Option<model::LabelSet> {
         RData::AAAA(address) => join_host_port(&address.0.to_string(), port),
         RData::SRV(service) => {
             labels.set("__meta_dns_srv_record_port", service.port.to_string());
-            let host = named(&mut labels, "__meta_dns_srv_record_target", service.target.to_string());
+            let host = named(&mut labels, "__meta_dns_srv_record_target", service.target.to_ascii());
             join_host_port(&host, service.port)
         }
         RData::MX(server) => join_host_port(
-            &named(&mut labels, "__meta_dns_mx_record_target", server.exchange.to_string()),
+            &named(&mut labels, "__meta_dns_mx_record_target", server.exchange.to_ascii()),
             port,
         ),
         RData::NS(server) => {
-            join_host_port(&named(&mut labels, "__meta_dns_ns_record_target", server.0.to_string()), port)
+            join_host_port(&named(&mut labels, "__meta_dns_ns_record_target", server.0.to_ascii()), port)
         }
         _ => return None,
     };

@@ -12,6 +12,8 @@ use crate::origin::RequestOrigin;
 
 /// The read of a caller with more tenants is noted once, for all tenants.
 const NOTED_TENANTS_MAX: usize = 8;
+/// Grafana's Metrics Drilldown has a matcher of this label in the preview of each metric that somebody scrolls past.
+const IGNORE_USAGE_LABEL: &str = "__ignore_usage__";
 
 impl Queries {
     /// Returns what notes the selects of a caller; `None` when usage is not counted. `way` says how it reads, such as `rule`.
@@ -21,6 +23,9 @@ impl Queries {
         let caller = caller.clone();
         let origin = RequestOrigin::current();
         Some(SelectObserver(Arc::new(move |selector: &[Matcher]| {
+            if selector.iter().any(|matcher| &*matcher.name == IGNORE_USAGE_LABEL) {
+                return;
+            }
             let reader = || reader(&caller, way, origin.as_deref());
             if (1..=NOTED_TENANTS_MAX).contains(&caller.tenants().len()) {
                 caller.tenants().iter().for_each(|tenant| log.note(now_ms(), tenant, selector, reader));

@@ -26,6 +26,7 @@ fn zone(name: &str) -> Option<Vec<RData>> {
             RData::AAAA(AAAA("fd00::1".parse().expect("an address"))),
         ]),
         "mail.test." => Some(vec![RData::MX(MX::new(10, to("mx.test."))), RData::NS(NS(to("ns.test.")))]),
+        "tasks.shop_exporter." => Some(vec![RData::NS(NS(to("xn--bcher-kva.test.")))]),
         "broken.test." => None,
         _ => Some(Vec::new()),
     }
@@ -100,6 +101,11 @@ async fn records_become_targets() {
             "mail.test.",
             DnsRecordType::Ns,
             r#"{__address__="ns.test:90", __meta_dns_name="mail.test.", __meta_dns_ns_record_target="ns.test."}"#,
+        ),
+        (
+            "tasks.shop_exporter.",
+            DnsRecordType::Ns,
+            r#"{__address__="xn--bcher-kva.test:90", __meta_dns_name="tasks.shop_exporter.", __meta_dns_ns_record_target="xn--bcher-kva.test."}"#,
         ),
     ] {
         assert_eq!(resolve(name, record_type, 90).await, Ok(vec![expected.to_owned()]), "{name}");
