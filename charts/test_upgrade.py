@@ -102,6 +102,14 @@ class Upgrade(unittest.TestCase):
         reused = self.upgrade(Release(preset("minio", self.old), chart=self.old), preset("minio", self.old))
         self.assertRegex(reused.notes, "withdrawn quay.io/minio/minio.*Set minio.image")
 
+    def test_a_store_without_a_size_limit_gets_only_a_warning(self) -> None:
+        earlier = self.upgrade(Release(preset("minio", self.old), chart=self.old), preset("minio"))
+        for release in (earlier, self.upgrade(earlier, preset("minio"))):
+            self.assertNotIn("retention_size", release.file("norn.yml")["norn"]["storage"])
+            self.assertIn("Set retention.size", release.notes)
+        limited = self.upgrade(Release(preset("minio")), preset("minio"))
+        self.assertIn("retention_size", limited.file("norn.yml")["norn"]["storage"])
+
     def test_a_pinned_image_gets_no_command_that_it_lacks(self) -> None:
         release = Release(BUCKET, {"image": {"tag": "0.2.0"}})
         self.assertEqual(list(release.named("Job", "Pod")), ["norn-cluster-key", "norn-test"])

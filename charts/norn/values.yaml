@@ -29,7 +29,7 @@ retention:
   raw: ""
   5m: ""
   1h: ""
-  # -- How much room all blocks may take, as 500GB [default: no limit]
+  # -- How much room all blocks may take, as 500GB [default: no limit; with minio.enabled, half of minio.size]
   size: ""
   # -- How long what retention or a delete removed can be brought back; at least 1d [default: 2d]
   undoWindow: ""
@@ -51,7 +51,7 @@ objectStore:
   existingSecret: ""
   # -- More keys of `config` in Thanos's object store file, such as sse_config. Files that they name come from extraVolumes
   extraConfig: {}
-  # -- Or a Secret with that whole file and the files that it names, mounted as /etc/norn/objstore. Restart the pods after a change
+  # -- Or a Secret with that whole file and the files that it names, mounted as /etc/norn/objstore. Changes other than keys and ca_file need a restart
   configSecret: ""
   configSecretKey: objstore.yml
 
@@ -356,8 +356,8 @@ recovery:
 # An S3-compatible store for trials, with one disk and no copy. Any image will do that takes the arguments.
 minio:
   enabled: false
-  # MinIO has withdrawn its own images. This is the community's build from github.com/pgsty/minio.
-  image: docker.io/pgsty/minio:RELEASE.2026-08-04T00-00-00Z@sha256:b6bfe7239bfc83fb90d31612d9704d86039dd714f7904b3f1ad68f211e602372
+  # MinIO has withdrawn its own images. This is the community's fork from github.com/pgsty/silo.
+  image: docker.io/pgsty/silo:RELEASE.2026-11-12T00-00-00Z@sha256:c20d112390b9a9ce8c11b8af95ad35bcaa62f4759663c09c936cd8d2b511f329
   args: [server, /data, "--address=:9000"]
   size: 20Gi
   storageClass: ""

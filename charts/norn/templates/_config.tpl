@@ -49,7 +49,7 @@ norn:
     {{- with index .Values.retention "1h" }}
     retention_1h: {{ . }}
     {{- end }}
-    {{- with .Values.retention.size }}
+    {{- with .Values.retention.size | default (include "norn.minioLimit" .) }}
     retention_size: {{ . }}
     {{- end }}
     {{- with .Values.retention.rules }}
@@ -88,6 +88,26 @@ norn:
 {{- $seconds = add $seconds (mul (regexFind "[0-9]+" . | atoi) (get $units (regexFind "[a-z]+" .))) }}
 {{- end }}
 {{- if and $seconds (lt $seconds (mul 15 $units.d)) }}15d{{ end -}}
+{{- end }}
+
+{{/* Not empty for a store that was installed without a size limit. Giving it one now could delete samples. */}}
+{{- define "norn.isMinioUnlimited" -}}
+{{- with (include "norn.lookupSet" (dict "root" . "name" (include "norn.minio" .)) | fromJson).metadata -}}
+{{ if not (hasKey (default dict .annotations) "norn/size-limit") }}true{{ end }}
+{{- end -}}
+{{- end }}
+
+{{/* Half of the volume of the chart's own store: merges and shipped logs need the rest. Empty if no such limit applies. */}}
+{{- define "norn.minioLimit" -}}
+{{- if and .Values.minio.enabled (not (or (((.Values.prometheusConfig.storage).tsdb).retention).size (include "norn.isMinioUnlimited" .))) -}}
+{{- $size := toString .Values.minio.size -}}
+{{- $unit := regexFind "[KMGTPE]i?$" $size -}}
+{{- $bytes := trimSuffix $unit $size | float64 -}}
+{{- range until (get (dict "K" 1 "M" 2 "G" 3 "T" 4 "P" 5 "E" 6) (trimSuffix "i" $unit) | int) }}
+{{- $bytes = mulf $bytes (hasSuffix "i" $unit | ternary 1024 1000) }}
+{{- end -}}
+{{ divf $bytes 2 | int64 }}B
+{{- end -}}
 {{- end }}
 
 {{/* norn.global: which other clusters are read, and whether they may ask this one; nothing where there are none. */}}

@@ -110,6 +110,10 @@ env:
   # Commands that run in the pod find the cluster and its key by it.
   - {name: NORN_CONFIG_FILE, value: /etc/norn/config/norn.yml}
   {{- end }}
+  {{- if and (has .role (list "ingester" "gateway" "compactor" "standalone")) (include "norn.bucketSecret" .root) }}
+  # These files follow the Secret, and win over its variables.
+  - {name: NORN_AWS_KEYS_DIR, value: /etc/norn/bucket-keys}
+  {{- end }}
   {{- with $role.extraEnv }}
   {{- toYaml . | nindent 2 }}
   {{- end }}

@@ -18,6 +18,9 @@
 {{- end }}
 
 {{- define "norn.bucketMounts" }}
+{{- with include "norn.bucketSecret" . }}
+- {name: bucket-keys, path: /etc/norn/bucket-keys, source: {secret: {secretName: {{ . }}}}}
+{{- end }}
 {{- with .Values.objectStore.configSecret }}
 - {name: objstore, path: /etc/norn/objstore, source: {secret: {secretName: {{ . }}}}}
 {{- end }}

@@ -13,6 +13,14 @@ WARNING: image.tag keeps the pods at {{ $values.image.tag }}, which has no norn 
 
 WARNING: MinIO has withdrawn {{ $values.minio.image }}: only nodes that already have it can start the store. Set minio.image to this chart's default, or to a copy of your own.
 {{- end }}
+{{- if and $values.minio.enabled (regexMatch "^(docker\\.io/)?pgsty/minio[:@]" $values.minio.image) }}
+
+WARNING: {{ $values.minio.image }} is frozen, and gets no security fixes. Set minio.image to this chart's default.
+{{- end }}
+{{- if and $values.minio.enabled (not $values.retention.size) (include "norn.isMinioUnlimited" .) }}
+
+WARNING: blocks can fill the volume of MinIO. Set retention.size to half of it; the oldest blocks beyond that are then deleted.
+{{- end }}
 {{- if and $values.objectStore.bucket (not (or $values.objectStore.region $values.objectStore.endpoint $values.minio.enabled)) }}
 
 WARNING: objectStore.region is not set: S3's global endpoint fails for regions opened since 2019, and for bucket names with dots.

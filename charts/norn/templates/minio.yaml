@@ -27,6 +27,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "norn.metadata" (dict "root" . "name" $name "component" "minio") | nindent 2 }}
+  {{- if not (include "norn.isMinioUnlimited" .) }}
+  annotations: {norn/size-limit: "true"}
+  {{- end }}
 spec:
   serviceName: {{ $name }}
   replicas: 1
