@@ -30,6 +30,7 @@ mod paths;
 mod pins;
 mod sample_changes;
 mod sample_times;
+mod shard_reads;
 mod state_stream;
 mod usage_client;
 

@@ -1,18 +1,14 @@
 //! Asks a shard how far back its samples have changed, so that a ruler learns of input that arrived late.
 
-use std::time::Duration;
-
 use model::{ShardId, TimestampMs};
+use proto::connect::Channel;
 use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{ChangeMark, ChangesRequest, Consistency, Scope, ShardScope};
 
 use crate::ClusterSession;
 use crate::error::{ReplicaError, ShardReadError};
-use crate::sample_times::{all_shards, replica_addresses};
-
-/// How long one replica may take to answer.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::sample_times::all_shards;
 
 /// A position in one replica's count of its changes. Other replicas cannot interpret it.
 #[derive(Clone, Debug)]
@@ -69,31 +65,21 @@ impl ClusterSession {
             since: since.iter().map(|since| since.mark).collect(),
             metrics: metrics.to_vec(),
         };
-        let mut addresses = replica_addresses(&self.state(), shard);
         // The mark's replica comes first, whoever leads.
-        addresses.sort_by_key(|address| since.is_some_and(|since| since.address != *address));
-        let mut reason = ShardReadError::NoReplica;
-        for address in addresses {
-            match self.ask_changes(&address, request.clone()).await {
-                Ok((mark, until_ms)) => {
-                    let unchanged_until_ms = Some(until_ms).filter(|until_ms| *until_ms > TimestampMs::MIN);
-                    return Ok(ChangesSince { mark: ShardMark { shard, address, mark }, unchanged_until_ms });
-                }
-                Err(failure) => reason = ShardReadError::Replica { address, cause: failure },
-            }
-        }
-        Err(ChangesError { shard, reason })
+        let preferred = since.map(|since| since.address.as_str());
+        let read =
+            self.read_any_replica(shard, preferred, |channel| ask_changes(channel, request.clone())).await;
+        let (address, (mark, until_ms)) = read.map_err(|reason| ChangesError { shard, reason })?;
+        let unchanged_until_ms = Some(until_ms).filter(|until_ms| *until_ms > TimestampMs::MIN);
+        Ok(ChangesSince { mark: ShardMark { shard, address, mark }, unchanged_until_ms })
     }
+}
 
-    async fn ask_changes(
-        &self,
-        address: &str,
-        request: ChangesRequest,
-    ) -> Result<(ChangeMark, TimestampMs), ReplicaError> {
-        let mut client = StoreClient::new(self.connector().channel(address)?);
-        let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.changes(request)).await;
-        let response = response.map_err(|_| ReplicaError::Timeout)?.map_err(ReplicaError::Status)?;
-        let changes = response.into_inner().shards.pop().ok_or(ReplicaError::MissingShard)?;
-        Ok((changes.now.ok_or(ReplicaError::MissingMark)?, TimestampMs(changes.unchanged_until_ms)))
-    }
+async fn ask_changes(
+    channel: Channel,
+    request: ChangesRequest,
+) -> Result<(ChangeMark, TimestampMs), ReplicaError> {
+    let response = StoreClient::new(channel).changes(request).await.map_err(ReplicaError::Status)?;
+    let changes = response.into_inner().shards.pop().ok_or(ReplicaError::MissingShard)?;
+    Ok((changes.now.ok_or(ReplicaError::MissingMark)?, TimestampMs(changes.unchanged_until_ms)))
 }

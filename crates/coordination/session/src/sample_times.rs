@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlState};
 use model::{LabelSet, Matcher, ShardId, TimeRange, TimestampMs};
-use proto::connect::MESSAGE_BYTES_MAX;
+use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::convert::matchers_to_wire;
 use proto::store::recent_samples_client::RecentSamplesClient;
 use proto::store::{Selector, TimesRequest, TimesResponse};
@@ -16,8 +16,6 @@ use proto::store::{Selector, TimesRequest, TimesResponse};
 use crate::ClusterSession;
 use crate::error::{ReplicaError, ShardReadError};
 
-/// How long one replica may take to answer.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the replicas of a shard are asked in turn, and the pause in between: together they outlast a short outage.
 const ROUNDS_MAX: usize = 60;
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
@@ -117,7 +115,7 @@ impl ClusterSession {
         Ok(found)
     }
 
-    /// Returns the first response of a replica. Any replica may answer once it has confirmed that it is up to date.
+    /// Returns the first response of a replica.
     async fn ask_shard(
         &self,
         shard: ShardId,
@@ -128,25 +126,19 @@ impl ClusterSession {
             if round > 0 {
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
-            for address in replica_addresses(&self.state(), shard) {
-                match self.ask_replica(&address, TimesRequest { shard: shard.0, ..request.clone() }).await {
-                    Ok(response) => return Ok(response),
-                    Err(reason) => failure = ShardReadError::Replica { address, cause: reason },
-                }
+            let call = |channel| ask_replica(channel, TimesRequest { shard: shard.0, ..request.clone() });
+            match self.read_any_replica(shard, None, call).await {
+                Ok((_, response)) => return Ok(response),
+                Err(reason) => failure = reason,
             }
         }
         Err(failure)
     }
+}
 
-    async fn ask_replica(&self, address: &str, request: TimesRequest) -> Result<TimesResponse, ReplicaError> {
-        let channel = self.connector().channel(address)?;
-        let mut client = RecentSamplesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        match tokio::time::timeout(RESPONSE_TIMEOUT, client.times(request)).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(ReplicaError::Status(status)),
-            Err(_) => Err(ReplicaError::Timeout),
-        }
-    }
+async fn ask_replica(channel: Channel, request: TimesRequest) -> Result<TimesResponse, ReplicaError> {
+    let mut client = RecentSamplesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    Ok(client.times(request).await.map_err(ReplicaError::Status)?.into_inner())
 }
 
 fn times_request(selectors: &[Vec<Matcher>], range: TimeRange) -> TimesRequest {
@@ -159,10 +151,4 @@ fn times_request(selectors: &[Vec<Matcher>], range: TimeRange) -> TimesRequest {
 pub(crate) fn all_shards(state: &ControlState) -> BTreeSet<ShardId> {
     let map = &state.shard_map;
     map.shards.keys().copied().filter(|shard| map.begun_ms(*shard).is_some()).collect()
-}
-
-pub(crate) fn replica_addresses(state: &ControlState, shard: ShardId) -> Vec<String> {
-    let Some(placement) = state.shard_map.shards.get(&shard) else { return Vec::new() };
-    let nodes = placement.replicas.iter().chain(&placement.leaving);
-    nodes.filter_map(|node| state.grpc_address(*node)).map(str::to_owned).collect()
 }
