@@ -330,6 +330,23 @@ fn no_key_shows_a_secret() {
 }
 
 #[test]
+fn every_key_that_names_a_file_is_in_the_table_of_the_rotation_test() {
+    let table = include_str!("../../../../../tests/rotation/table.py");
+    let of_clients = config::schema::HttpKeys::paths("");
+    let mut missing = Vec::new();
+    for path in AllKeys::paths("").iter().filter(|path| path.ends_with("_file") || path.ends_with("files")) {
+        // All HTTP clients are one piece of code, so their keys have one row each.
+        let shared = of_clients.iter().filter(|key| path.ends_with(key.as_str())).max_by_key(|key| key.len());
+        let key = shared.unwrap_or(path)[1..].replace("[]", "");
+        let key = key.trim_start_matches("scrape_configs.").trim_start_matches("alerting.alertmanagers.");
+        if !table.contains(&format!("\"{key}\"")) {
+            missing.push(key.to_owned());
+        }
+    }
+    assert!(missing.is_empty(), "tests/rotation/table.py lacks {missing:?}");
+}
+
+#[test]
 fn aliases_of_a_secret_are_hidden() {
     for jobs in [
         "{job_name: a, bearer_token: &t MARKER}, {job_name: b, bearer_token: *t, params: {a: [*t]}}",
