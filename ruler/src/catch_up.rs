@@ -230,9 +230,12 @@ impl GroupCatchUp {
         let definition = self.group().recording_definition();
         let begun =
             (RecordingProgress::begun(definition, first_ms - 1), read_delete_mark(&self.session().state()));
-        let Some(mut former) = former else { return Ok(begun) };
+        let Some(former) = former else { return Ok(begun) };
         // The former ruler's clock may have been ahead.
-        former.since_ms = former.since_ms.min(first_ms - 1);
+        if former.complete_ms.max(former.since_ms) > first_ms + self.schedule.interval_ms() {
+            warn!(lease = right.group, "the progress of recording rules lies in the future; not catching up");
+            return Ok(begun);
+        }
         let left = TimeRange::new(self.schedule.next_after(former.complete_ms), first_ms - 1);
         // A commit mixes the delete mark into the lower half of the hash, so the upper half differs only after an edit.
         let delete_mark = u32::try_from(former.definition ^ definition).ok();
@@ -289,6 +292,12 @@ impl HeldCatchUp {
             let sync_at = Instant::now() + Duration::from_millis(self.owner.sync_interval_ms() as u64);
             // A delete is committed at once, or a successor could not tell that it came before the slots that it has to fill.
             while Instant::now() < sync_at && !self.follow_deletes() {
+                // So is a step back, as after a correction of the clock.
+                if self.backlog.borrow().complete_ms() + self.owner.schedule.interval_ms()
+                    <= self.progress.complete_ms
+                {
+                    break;
+                }
                 let Some(slot_ms) = self.wait_for_slot().await else { continue };
                 match self.evidence.take().filter(|evidence| evidence.slots.contains(slot_ms)) {
                     Some(evidence) => self.attempt(slot_ms, evidence).await,
@@ -351,7 +360,7 @@ impl HeldCatchUp {
     /// Reads how far the producers are, and adds the slots that read what they have filled.
     async fn follow_producers(&mut self) {
         for slots in self.producers.read(self.owner.session()).await {
-            let slots = TimeRange::new(slots.start.max(self.progress.since_ms), slots.end);
+            let slots = TimeRange::new(slots.start.max(self.progress.since_ms + 1), slots.end);
             self.show_late_input(slots.start);
             self.evidence = None;
             self.backlog.send_modify(|backlog| backlog.add_unsure(slots));
@@ -387,10 +396,7 @@ impl HeldCatchUp {
             }
         };
         self.failures = 0;
-        evidence.object(
-            TimeRange::new(self.producers.reached_ms, slots.end),
-            "a group that it reads has not caught up",
-        );
+        self.producers.add_objections(&mut evidence);
         evidence.object(TimeRange::new(slots.start, self.progress.since_ms), DELETED_REASON);
         Some(evidence)
     }
@@ -413,7 +419,9 @@ impl HeldCatchUp {
         let permit = self.owner.ports.slot_permits.acquire().await.expect("nothing closes the semaphore");
         let next = self.backlog.borrow().successor(slot_ms);
         let pace = self.backlog.borrow().pace();
-        let result = self.filler.fill(slot_ms, next, &evidence).await;
+        let was_seen_missed = self.backlog.borrow().was_seen_missed(slot_ms);
+        let has_objection = evidence.has_objection(slot_ms);
+        let result = self.filler.fill(slot_ms, was_seen_missed, next, &evidence).await;
         drop(permit);
         self.evidence = Some(evidence);
         let has_added = self.filler.take_has_added();
@@ -434,7 +442,12 @@ impl HeldCatchUp {
         };
         self.failures = 0;
         self.evidence.take_if(|evidence| evidence.slots.end == slot_ms);
-        self.backlog.send_modify(|backlog| backlog.finish(slot_ms, outcome, next));
+        self.backlog.send_modify(|backlog| {
+            if has_objection || outcome == SlotOutcome::Abandoned {
+                backlog.given_up_ms = backlog.given_up_ms.max(slot_ms);
+            }
+            backlog.finish(slot_ms, outcome, next);
+        });
     }
 
     async fn commit(&mut self) {
@@ -452,6 +465,10 @@ impl HeldCatchUp {
             self.progress.filled_at_ms = now_ms;
         }
         self.progress.complete_ms = self.backlog.borrow().complete_ms();
+        // This tells the groups that read the results not to rely on any up to there.
+        let given_up_ms = self.backlog.borrow().given_up_ms;
+        let lacking_ms = given_up_ms.min(self.progress.complete_ms) + self.owner.schedule.interval_ms() - 1;
+        self.progress.since_ms = self.progress.since_ms.max(lacking_ms);
         let delete_mark = self.filler.delete_mark.unwrap_or(u32::MAX);
         self.progress.definition = self.owner.group().recording_definition() ^ u64::from(delete_mark);
         let command = AlertCommand::Progress { right: self.right.clone(), progress: self.progress };

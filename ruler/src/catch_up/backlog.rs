@@ -22,7 +22,11 @@ pub(crate) struct SlotBacklog {
     latest_ms: TimestampMs,
     /// When the evaluation of that one began, or this backlog.
     latest_began: Instant,
-    /// Whether that one was filled. It stays in `slots`, since only the next current one says where its series end.
+    /// Those two from before the wall clock last jumped ahead.
+    before_jump: Option<(TimestampMs, Instant)>,
+    /// The latest slot that may lack a result for good.
+    pub(super) given_up_ms: TimestampMs,
+    /// Whether the latest current slot was filled. It stays in `slots`, since only the next current one says where its series end.
     is_latest_filled: bool,
     /// The slots of the oldest outage that are finished, while others of it are left.
     finished: Option<TimeRange>,
@@ -71,6 +75,8 @@ impl SlotBacklog {
             first_ms,
             latest_ms: first_ms - schedule.interval_ms(),
             latest_began: Instant::now(),
+            before_jump: None,
+            given_up_ms: TimestampMs::ZERO,
             is_latest_filled: false,
             finished: None,
             pace: CatchUpPace::Paused,
@@ -85,6 +91,15 @@ impl SlotBacklog {
             for set in [&mut self.slots, &mut self.counted] {
                 *set = set.as_slice().iter().map(|range| range.intersect(&past)).collect();
             }
+            self.given_up_ms = self.given_up_ms.min(past.end);
+            // If that undoes a jump, the true slots since then were missed.
+            if let Some(before) =
+                self.before_jump.take().filter(|before| !self.is_jump(*before, slot_ms, began))
+            {
+                (self.latest_ms, self.latest_began) = before;
+            }
+        } else if self.is_jump((self.latest_ms, self.latest_began), slot_ms, began) {
+            self.before_jump = Some((self.latest_ms, self.latest_began));
         }
         // If it has jumped ahead, no more was missed than the monotonic clock has seen pass.
         let passed_ms = began.duration_since(self.latest_began).as_millis() as i64;
@@ -97,6 +112,16 @@ impl SlotBacklog {
         self.pace = if count == 0 { CatchUpPace::Running } else { CatchUpPace::Paused };
         self.latest_ms = slot_ms;
         self.is_latest_filled = false;
+    }
+
+    /// Returns whether the wall clock has gained on the monotonic one. Each of the two evaluations may have begun an interval late.
+    fn is_jump(&self, earlier: (TimestampMs, Instant), slot_ms: TimestampMs, began: Instant) -> bool {
+        slot_ms
+            > earlier.0 + began.duration_since(earlier.1).as_millis() as i64 + 2 * self.schedule.interval_ms()
+    }
+
+    pub(super) fn was_seen_missed(&self, slot_ms: TimestampMs) -> bool {
+        self.counted.contains(slot_ms)
     }
 
     fn add_missed(&mut self, range: TimeRange) -> u64 {
@@ -122,6 +147,9 @@ impl SlotBacklog {
         self.metrics
             .abandoned
             .inc_by(abandoned.as_slice().iter().map(|range| self.schedule.count(*range)).sum());
+        if self.slots.touches(&old) {
+            self.given_up_ms = self.given_up_ms.max(kept_ms - self.schedule.interval_ms());
+        }
         self.remove_before(kept_ms);
         self.counted.forget_before(kept_ms);
         abandoned
@@ -239,8 +267,8 @@ mod tests {
         backlog.note_current(first_ms, start, EvaluationEnd::Whole);
         backlog.note_current(first_ms + 3_600_000, start + INTERVAL, EvaluationEnd::WithHole);
         assert_eq!(backlog.metrics.missed.get(), 2);
-        backlog.note_current(first_ms + 200, start + 2 * INTERVAL, EvaluationEnd::Whole);
-        assert_eq!(backlog.slots.as_slice(), [TimeRange::new(first_ms + 100, first_ms + 199)]);
+        backlog.note_current(first_ms + 500, start + 5 * INTERVAL, EvaluationEnd::Whole);
+        assert_eq!(backlog.slots.as_slice(), [TimeRange::new(first_ms + 100, first_ms + 499)]);
     }
 
     #[test]

@@ -1,9 +1,5 @@
 //! The evidence for filling the slots of one outage: when each rule's input is complete, and that nothing was deleted since.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
 use cluster::ControlState;
 use config::rules::RuleConfig;
 use model::{TimeRange, TimeRanges, TimestampMs};
@@ -13,7 +9,6 @@ use super::GroupCatchUp;
 use crate::RulerError;
 use crate::endings::ALERT_METRICS;
 use crate::load::LoadedGroup;
-use crate::query::LiveQueriers;
 
 /// Why each rule of a group cannot be evaluated at some slots.
 pub(super) struct OutageEvidence {
@@ -40,57 +35,51 @@ impl OutageEvidence {
         slots: TimeRange,
     ) -> Result<Self, RulerError> {
         let group = owner.group();
-        let groups = owner.ports.configured.get();
+        let offset_ms = group.query_offset_ms;
         let mut evidence = Self::new(group, slots);
-        let mut answers = BTreeMap::new();
-        for index in
-            (0..group.rules.len()).filter(|index| matches!(group.rules[*index], RuleConfig::Recording(_)))
-        {
-            for (source, position) in list_sources(group, index, &groups) {
-                let answer = match answers.entry((source.lease(), position)) {
-                    Entry::Occupied(known) => known.into_mut(),
-                    Entry::Vacant(new) => new.insert(evidence.ask(owner, start_ms, source, position).await?),
-                };
-                evidence.objections[index].push(answer.clone());
+        for (index, rule) in group.rules.iter().enumerate() {
+            let RuleConfig::Recording(rule) = rule else { continue };
+            if group.inputs.rules[index].metrics.iter().any(|metric| ALERT_METRICS.contains(&metric.as_str()))
+            {
+                evidence.object_to_rule(index, slots, "it reads alerts, which are not evaluated late");
+                continue;
+            }
+            let _permit = owner.ports.query_permits.acquire().await.expect("nothing closes the semaphore");
+            match owner.queriers.check_input(&rule.expr, group, start_ms, slots).await {
+                Ok(response) => {
+                    evidence.is_overdue |= response.is_overdue;
+                    let spans = response.incomplete.iter();
+                    let slots = spans
+                        .map(|span| TimeRange::from_ms(span.start_ms + offset_ms, span.end_ms + offset_ms));
+                    evidence.objections[index].push((slots.collect(), response.reason));
+                }
+                Err(error) if error.is_temporary() => return Err(error),
+                Err(error) => {
+                    evidence.object_to_rule(
+                        index,
+                        slots,
+                        &format!("its input cannot be checked: {}", chain(&error)),
+                    );
+                }
             }
         }
         Ok(evidence)
     }
 
-    async fn ask(
-        &mut self,
-        owner: &GroupCatchUp,
-        start_ms: TimestampMs,
-        source: &LoadedGroup,
-        position: usize,
-    ) -> Result<(TimeRanges, String), RulerError> {
-        let all_slots = TimeRanges::from_iter([self.slots]);
-        if source.inputs.rules[position].metrics.iter().any(|metric| ALERT_METRICS.contains(&metric.as_str()))
-        {
-            return Ok((all_slots, "it reads alerts, which are not evaluated late".to_owned()));
-        }
-        let _permit = owner.ports.query_permits.acquire().await.expect("nothing closes the semaphore");
-        let queriers =
-            LiveQueriers { reads: source.reads, owner: source.owner.clone(), ..owner.queriers.clone() };
-        match queriers.check_input(source.rules[position].expr(), owner.group(), start_ms, self.slots).await {
-            Ok(response) => {
-                self.is_overdue |= response.is_overdue;
-                let offset_ms = owner.group().query_offset_ms;
-                let spans = response.incomplete.iter();
-                let slots =
-                    spans.map(|span| TimeRange::from_ms(span.start_ms + offset_ms, span.end_ms + offset_ms));
-                Ok((slots.collect(), response.reason))
-            }
-            Err(error) if error.is_temporary() => Err(error),
-            Err(error) => Ok((all_slots, format!("its input cannot be checked: {}", chain(&error)))),
-        }
+    /// Adds a reason against one rule at some slots. It comes before the earlier ones.
+    pub(super) fn object_to_rule(&mut self, rule: usize, slots: TimeRange, reason: &str) {
+        self.objections[rule].insert(0, (TimeRanges::from_iter([slots]), reason.to_owned()));
     }
 
     /// Adds a reason against all rules at some slots.
     pub(super) fn object(&mut self, slots: TimeRange, reason: &str) {
-        for objections in &mut self.objections {
-            objections.insert(0, (TimeRanges::from_iter([slots]), reason.to_owned()));
+        for rule in 0..self.objections.len() {
+            self.object_to_rule(rule, slots, reason);
         }
+    }
+
+    pub(super) fn has_objection(&self, slot_ms: TimestampMs) -> bool {
+        (0..self.objections.len()).any(|rule| self.find_objection(rule, slot_ms).is_some())
     }
 
     /// Returns why a rule's result at a slot would not be certain, if so.
@@ -100,36 +89,6 @@ impl OutageEvidence {
             .find(|(slots, _)| slots.contains(slot_ms))
             .map(|(_, reason)| reason.as_str())
     }
-}
-
-/// Returns a rule and all recording rules whose results it reads, also through others. A missing result of those can look like an empty
-/// one, so their input must be complete too.
-fn list_sources<'a>(
-    group: &'a LoadedGroup,
-    index: usize,
-    groups: &'a [Arc<LoadedGroup>],
-) -> Vec<(&'a LoadedGroup, usize)> {
-    let mut sources = vec![(group, index)];
-    let mut metrics: Vec<&String> = group.inputs.rules[index].metrics.iter().collect();
-    let mut seen = BTreeSet::new();
-    while let Some(metric) = metrics.pop() {
-        if !seen.insert(metric) {
-            continue;
-        }
-        // Tenants often record the same names, each from its own series.
-        for writer in groups
-            .iter()
-            .filter(|writer| group.owner.is_none() || writer.owner.is_none() || writer.owner == group.owner)
-        {
-            for (position, rule) in writer.rules.iter().enumerate() {
-                if matches!(rule, RuleConfig::Recording(rule) if rule.record == *metric) {
-                    sources.push((writer, position));
-                    metrics.extend(&writer.inputs.rules[position].metrics);
-                }
-            }
-        }
-    }
-    sources
 }
 
 /// Returns a number that changes with every delete, and stays when that is cancelled or finished; `None` while one is being applied.

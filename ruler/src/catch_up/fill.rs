@@ -42,8 +42,10 @@ pub(super) struct SlotFiller {
 struct SlotResults {
     slot_ms: TimestampMs,
     series: HashSet<LabelSet>,
-    /// Whether it had any result before, which shows that it was evaluated.
+    /// Whether the slot was probably not missed at all: it had results before, and this ruler saw no failure.
     was_evaluated: bool,
+    /// The names of the rules that were not evaluated now. Their series do not end, just as those of a rule that fails at a current slot.
+    skipped: BTreeSet<String>,
     /// The names of the rules that lack their result. In a group that reads its own history, also those of the slots before.
     lacking: BTreeSet<String>,
 }
@@ -75,6 +77,7 @@ impl SlotFiller {
     pub(super) async fn fill(
         &mut self,
         slot_ms: TimestampMs,
+        was_seen_missed: bool,
         next: NextSlot,
         evidence: &OutageEvidence,
     ) -> Result<(), RulerError> {
@@ -90,14 +93,11 @@ impl SlotFiller {
         let series = self.stored_at(time_ms).await?;
         let mut slot = SlotResults {
             slot_ms,
-            was_evaluated: !series.is_empty(),
+            was_evaluated: !series.is_empty() && !was_seen_missed,
+            skipped: BTreeSet::new(),
             series,
             lacking: lacking.unwrap_or_default(),
         };
-        // The series of these rules do not end, just as those of a rule that fails at a current slot.
-        let objected =
-            (0..group.rules.len()).filter(|index| evidence.find_objection(*index, slot_ms).is_some());
-        let mut uncertain: BTreeSet<&str> = objected.map(|index| group.rules[index].name()).collect();
         let mut outcome = Ok(());
         for run in &group.inputs.independent {
             for (index, error) in self.add_results(run.clone(), &mut slot, evidence).await {
@@ -105,14 +105,14 @@ impl SlotFiller {
                     return Err(error);
                 }
                 let name = group.rules[index].name();
-                uncertain.insert(name);
+                slot.skipped.insert(name.to_owned());
                 slot.lacking.insert(name.to_owned());
                 outcome = outcome.and(Err(RulerError::Uncertain(format!("rule {name}: {}", chain(&error)))));
             }
             // A later rule of the same name may still write a series.
             let later = recorded_names(&group.rules[run.end..]);
             let mut complete = recorded_names(&group.rules[run.clone()]);
-            complete.retain(|name| !later.contains(name) && !uncertain.contains(name));
+            complete.retain(|name| !later.contains(name) && !slot.skipped.contains(*name));
             let ended = markers(
                 before.difference(&slot.series).filter(|labels| complete.contains(labels.metric_name())),
             );
@@ -123,7 +123,9 @@ impl SlotFiller {
             let next_ms = time_ms + group.interval_ms;
             let continued = self.stored_at(next_ms).await?;
             let ended = markers(
-                slot.series.difference(&continued).filter(|labels| !uncertain.contains(labels.metric_name())),
+                slot.series
+                    .difference(&continued)
+                    .filter(|labels| !slot.skipped.contains(labels.metric_name())),
             );
             self.store(ended, next_ms).await?;
         }
@@ -146,11 +148,19 @@ impl SlotFiller {
         let mut waiting_series = 0;
         for index in run {
             let RuleConfig::Recording(rule) = &group.rules[index] else { continue };
+            let metrics = &group.inputs.rules[index].metrics;
             let lacks_input =
-                group.inputs.rules[index].metrics.iter().any(|metric| slot.lacking.contains(metric));
+                metrics.iter().any(|metric| slot.lacking.contains(metric) || slot.skipped.contains(metric));
             let objection = evidence.find_objection(index, slot.slot_ms);
-            let objection = objection.or(lacks_input.then_some("it reads a rule that lacks a result"));
-            match self.find_missing(rule, time_ms, slot, objection).await {
+            if let Some(reason) = objection.or(lacks_input.then_some("it reads a rule that lacks a result")) {
+                slot.skipped.insert(rule.record.clone());
+                // A successor checks slots that the former ruler has evaluated. Those are no hole, whatever their input was.
+                if !slot.was_evaluated {
+                    errors.push((index, RulerError::Uncertain(reason.to_owned())));
+                }
+                continue;
+            }
+            match self.find_missing(rule, time_ms, slot).await {
                 Ok(missing) => {
                     slot.series.extend(missing.iter().map(|(labels, _)| labels.clone()));
                     waiting_series += missing.len();
@@ -176,26 +186,19 @@ impl SlotFiller {
         rule: &RecordingRule,
         time_ms: TimestampMs,
         slot: &SlotResults,
-        objection: Option<&str>,
     ) -> Result<RuleSeries, RulerError> {
-        if let Some(reason) = objection.filter(|_| !slot.was_evaluated) {
-            return Err(RulerError::Uncertain(reason.to_owned()));
-        }
         let mut missing = self.evaluate(rule, time_ms).await?;
         let shared = missing.extract_if(.., |(labels, _)| slot.series.contains(labels)).count();
-        // A successor checks slots that the former ruler has evaluated. Those are no hole, whatever their input was.
-        if missing.is_empty() {
-            return Ok(missing);
-        }
-        if let Some(reason) = objection {
-            return Err(RulerError::Uncertain(reason.to_owned()));
-        }
         // An evaluation a moment earlier or later chose other series, as `topk` may. Both together would be wrong.
         let stored = slot.series.iter().filter(|labels| labels.metric_name() == rule.record).count();
-        if stored > shared && self.count_rules_named(&rule.record) == 1 {
-            return Err(RulerError::Uncertain("a result with other series is stored".to_owned()));
+        if missing.is_empty() || stored == shared || self.count_rules_named(&rule.record) > 1 {
+            Ok(missing)
+        } else if slot.was_evaluated && stored >= shared + missing.len() {
+            // The stored result is as whole as this one.
+            Ok(Vec::new())
+        } else {
+            Err(RulerError::Uncertain("a result with other series is stored".to_owned()))
         }
-        Ok(missing)
     }
 
     fn count_rules_named(&self, name: &str) -> usize {

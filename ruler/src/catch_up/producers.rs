@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::rules::RuleConfig;
 use model::{TimeRange, TimestampMs};
 use session::ClusterSession;
 use tokio::time::Instant;
 use tracing::warn;
 
+use super::evidence::OutageEvidence;
 use crate::load::{ConfiguredGroups, LoadedGroup};
 
-/// How long a group waits for producers that do not advance. It then gives up those slots, and returns to them if they are filled.
+/// How long a group waits for producers that do not advance. It then gives up those slots.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// What one group knows of its producers. Times are the group's own slots.
@@ -27,7 +29,7 @@ pub(super) struct GroupProducers {
     /// The same for all producers at the start.
     first_followed_ms: TimestampMs,
     /// Slots before this time have all their input.
-    pub(super) reached_ms: TimestampMs,
+    reached_ms: TimestampMs,
     waiting_since: Option<Instant>,
 }
 
@@ -35,6 +37,8 @@ struct Producer {
     group: Arc<LoadedGroup>,
     /// Of two groups that read each other, only the later one waits.
     is_awaited: bool,
+    /// The slots for which it is known to have all its results.
+    whole: TimeRange,
 }
 
 impl GroupProducers {
@@ -65,7 +69,7 @@ impl GroupProducers {
         }
         let mut changed = Vec::new();
         let mut reached_ms = TimestampMs::MAX;
-        for Producer { group, is_awaited } in &self.producers {
+        for Producer { group, is_awaited, whole } in &mut self.producers {
             let lease = group.lease();
             let progress = match session.read_alerts(&lease).await {
                 Ok(state) => state.progress(),
@@ -79,6 +83,10 @@ impl GroupProducers {
             let shift_ms = self.group.query_offset_ms - group.query_offset_ms;
             // A result is the newest one until the producer's next slot.
             let until_next_ms = shift_ms + group.interval_ms;
+            *whole = TimeRange::new(
+                progress.since_ms.saturating_add(shift_ms + 1),
+                progress.complete_ms.saturating_add(until_next_ms - 1),
+            );
             if *is_awaited {
                 reached_ms = reached_ms.min(progress.complete_ms.saturating_add(until_next_ms));
             }
@@ -103,6 +111,33 @@ impl GroupProducers {
         slot_ms < self.reached_ms || self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= WAIT_MAX
     }
 
+    /// Objects to the rules that read a producer, at the slots for which it may lack results. Its series cannot show that: a missing
+    /// result of `absent()` looks like an empty one.
+    pub(super) fn add_objections(&self, evidence: &mut OutageEvidence) {
+        let slots = evidence.slots;
+        for Producer { group, whole, .. } in &self.producers {
+            let reason = format!("the group {} that it reads lacks results", group.name);
+            for (index, inputs) in self.group.inputs.rules.iter().enumerate() {
+                let is_reader = group.recording_rules().any(|rule| inputs.metrics.contains(&rule.record));
+                if !is_reader || !matches!(self.group.rules[index], RuleConfig::Recording(_)) {
+                    continue;
+                }
+                if slots.start < whole.start {
+                    let last_ms = inputs
+                        .ranges_ms
+                        .iter()
+                        .fold(whole.start - 1, |end, range| end.saturating_add(*range));
+                    evidence.object_to_rule(index, TimeRange::new(slots.start, last_ms), &reason);
+                }
+                evidence.object_to_rule(
+                    index,
+                    TimeRange::new(whole.end.saturating_add(1), slots.end),
+                    &reason,
+                );
+            }
+        }
+    }
+
     /// Lets the next wait begin anew.
     pub(super) fn stop_waiting(&mut self) {
         self.waiting_since = None;
@@ -123,6 +158,7 @@ fn find_producers(group: &LoadedGroup, groups: &[Arc<LoadedGroup>]) -> Vec<Produ
     let producer = |index: usize| Producer {
         group: Arc::clone(&groups[index]),
         is_awaited: index < own || !depends_on(index, own, &read_by),
+        whole: TimeRange::from_ms(0, -1),
     };
     producers.map(producer).collect()
 }

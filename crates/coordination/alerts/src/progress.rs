@@ -8,7 +8,7 @@ use model::{TimeRange, TimestampMs};
 pub struct RecordingProgress {
     /// A hash of all that decides the results. Progress under another definition says nothing about these rules.
     pub definition: u64,
-    /// Since when the group has had that definition. No earlier slot is ever evaluated.
+    /// Since when the group has had that definition, with no delete and no slot that was given up. No earlier slot is ever evaluated.
     pub since_ms: TimestampMs,
     /// No slot up to this one is left to evaluate.
     pub complete_ms: TimestampMs,
