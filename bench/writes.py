@@ -80,7 +80,9 @@ class Measurement:
     """One build at one size."""
 
     def __init__(self, lab: Lab, norn: str, size: Size, pages: Sequence[Page], args: argparse.Namespace) -> None:
-        self.cluster = LocalCluster(lab, norn, ingesters=size.nodes, cluster={"shards": size.shards, "split_series": 0})
+        flags = ["--enable-feature=join-pushes"] if args.join_pushes else []
+        settings = {"shards": size.shards, "split_series": 0}
+        self.cluster = LocalCluster(lab, norn, *flags, ingesters=size.nodes, cluster=settings)
         self.size = size
         self.pages = pages[: size.nodes * args.targets]
         self.series_per_page: int = args.series
@@ -194,6 +196,7 @@ def parse() -> argparse.Namespace:
     sizes = [Size(3, 3), Size(12, 12), Size(3, 12), Size(3, 192)]
     parser.add_argument("sizes", nargs="*", type=parse_size, default=sizes, metavar="NODESxSHARDS")
     parser.add_argument("--before", type=os.path.abspath, help="a second build, which takes its turn at each size")
+    parser.add_argument("--join-pushes", action="store_true", help="let pushes wait for one another")
     parser.add_argument("--only", choices=["pushed", "scraped"])
     parser.add_argument("--targets", type=int, default=25, help="for each node; when pushed, each is a sender")
     parser.add_argument("--series", type=parse_series, default=1000, help="of each target, and so of each push")

@@ -3,6 +3,7 @@ separateRoles: true
 ingester:
   replicas: 6
   shards: 12
+  joinPushes: true
   zoneSpread: DoNotSchedule
   persistentVolume: {size: 200Gi}
   resources:

@@ -195,6 +195,8 @@ ingester:
   replicas: 3
   # -- The least number of shards. They split by themselves, and never merge
   shards: 3
+  # -- Pushes wait up to 220 ms for one another, which saves processor time with many shards: docs/pushing.md
+  joinPushes: false
   persistentVolume:
     # -- A million series fill about 0.7 GB an hour until blocks are in the bucket. To change size or class later:
     # docs/kubernetes/operate.md

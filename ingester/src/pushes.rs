@@ -60,6 +60,8 @@ pub struct PushConfig {
     pub request_pool: Arc<RequestPool>,
     /// Says whose pushed series and groups are.
     pub tenants: FollowedTenants,
+    /// Whether pushes of current samples wait for the next write tick, to share batches and log entries.
+    pub joins_pushes: bool,
 }
 
 impl Default for PushConfig {
@@ -70,6 +72,7 @@ impl Default for PushConfig {
             sample_interval: Duration::from_secs(60),
             request_pool: RequestPool::new(usize::MAX),
             tenants: None,
+            joins_pushes: false,
         }
     }
 }
@@ -111,6 +114,7 @@ impl PushReceivers {
                 writer: writer.clone(),
                 pool: Arc::clone(&ingester.batch_pool),
                 request_pool: Arc::clone(&config.request_pool),
+                joins_pushes: config.joins_pushes,
             }),
             pairs.clone(),
             reporter.clone(),

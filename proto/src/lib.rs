@@ -112,4 +112,4 @@ pub use packages::backfill::v1 as backfill;
 /// Queries over many clusters.
 pub use packages::clusters::v1 as clusters;
 
-pub use link::{certificate_names, peer_address};
+pub use link::certificate_names;

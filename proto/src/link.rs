@@ -30,11 +30,6 @@ pub fn certificate_names(extensions: &http::Extensions) -> Option<Arc<[String]>>
     extensions.get::<PeerIdentity>()?.names.clone()
 }
 
-/// Returns the address from which a call came; `None` for one within the process.
-pub fn peer_address(extensions: &http::Extensions) -> Option<SocketAddr> {
-    extensions.get::<PeerIdentity>()?.address
-}
-
 /// Receives the result of the first read: no bytes if the peer closed the connection.
 type FirstRead = Box<dyn FnOnce(Result<&[u8], &io::Error>) + Send>;
 

@@ -188,12 +188,8 @@ async fn forward_request(State(forwarder): State<Arc<RequestForwarder>>, request
     };
     HOP_BY_HOP_HEADERS.iter().for_each(|name| drop(parts.headers.remove(name)));
     let path_and_query = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-    let sender = intake::sender_address(&parts.headers, &parts.extensions).unwrap_or_default();
+    let sender = affinity::sender_address(&parts.headers, &parts.extensions).unwrap_or_default();
     let addresses = forwarder.rank_members(&forwarder.session.state(), &sender, body.len());
-    // The ingester tells senders apart too, to decide whose pushes may wait for others.
-    if let Ok(address) = HeaderValue::from_bytes(&sender) {
-        parts.headers.entry(intake::FORWARDED_FOR).or_insert(address);
-    }
     let request = ForwardedRequest { method: parts.method, path_and_query, headers: parts.headers, body };
     let response = tokio::time::timeout(TIMEOUT, forwarder.send(&addresses, &request)).await;
     response.unwrap_or_else(|_| retry_later(&format!("no {} answered in time", forwarder.role)))

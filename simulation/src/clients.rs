@@ -160,8 +160,11 @@ async fn write_sample(
         };
         let request = WriteRequest { series: vec![write], metadata: Vec::new() };
         // Most series of a writer share its batches, and the others overtake them.
-        let append =
-            if series.is_multiple_of(3) { writer.append(request) } else { writer.append_on_tick(request) };
+        let append = if series.is_multiple_of(3) {
+            writer.append(request)
+        } else {
+            Box::pin(writer.append_on_tick(request))
+        };
         let response = append.await;
         environment.trace.note(
             "answer to a writer",

@@ -1,4 +1,4 @@
-//! Pushes that come at the same time share batches, and each sender still gets its own outcome.
+//! Where pushes are joined, those that come at the same time share batches, and each sender still gets its own outcome.
 
 use futures::future::join_all;
 
@@ -11,6 +11,7 @@ const BAD_SENDER: u64 = 7;
 const SHARDS: u64 = 3;
 /// With so many series, a push has a part for every shard.
 const SERIES_PER_PUSH: u64 = 32;
+const JOIN: &str = "--enable-feature=join-pushes";
 const BATCHES: &str = "norn_ingester_batches_total";
 const OUTCOMES: [&str; 3] = [
     r#"norn_ingester_samples_total{result="duplicate"}"#,
@@ -69,7 +70,8 @@ async fn pushes_share_batches_and_a_bad_sample_fails_only_its_own_push() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = format!("{NO_SCRAPES}norn: {{cluster: {{shards: {SHARDS}}}}}\n");
     std::fs::write(dir.path().join("norn.yml"), config).expect("a file");
-    let cluster = LocalCluster::start(dir.path(), &["--config.file=norn.yml".to_owned()]).await;
+    let cluster =
+        LocalCluster::start(dir.path(), &["--config.file=norn.yml".to_owned(), JOIN.to_owned()]).await;
     let querier = cluster.api().retrying_elections();
     let remote = RemoteWriter::new(querier.address());
     let mut round = 0;
@@ -110,9 +112,22 @@ async fn pushes_share_batches_and_a_bad_sample_fails_only_its_own_push() {
 }
 
 #[tokio::test]
-async fn a_backlog_never_waits() {
+async fn by_default_no_push_waits() {
     let dir = tempfile::tempdir().expect("a directory");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--storage.block-duration=2h"]).await;
+    let remote = RemoteWriter::new(&norn.address);
+    for round in 0..5 {
+        let responses = push_together(&remote, round, None).await;
+        assert!(responses.iter().all(Result::is_ok), "{responses:?}");
+    }
+    assert_eq!(norn.api().own_metric("norn_writer_pushes_on_tick_total").await, 0);
+}
+
+#[tokio::test]
+async fn a_backlog_never_waits() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let norn =
+        NornProcess::standalone(dir.path(), free_ports(1), &["--storage.block-duration=2h", JOIN]).await;
     let remote = RemoteWriter::new(&norn.address);
     let backlog = [series("backlog", &[], vec![(exact_now_ms() - 60_000, 1.0)])];
     for response in join_all((0..100).map(|_| remote.write(&backlog))).await {

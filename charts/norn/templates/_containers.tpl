@@ -101,6 +101,9 @@ args:
   - {{ printf "--%s=%s" $flag (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
   {{- end }}
   {{- end }}
+  {{- if $role.joinPushes }}
+  - --enable-feature=join-pushes
+  {{- end }}
 env:
   - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
   - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}

@@ -14,7 +14,7 @@ use axum::http::{HeaderValue, Request, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use intake::{OtlpReceiver, PushVerdict, SenderId};
+use intake::{OtlpReceiver, PushVerdict};
 use model::ErrorKind;
 use otlp::wire::ExportMetricsServiceResponse;
 use proto::connect::MESSAGE_BYTES_MAX;
@@ -74,7 +74,6 @@ impl OtlpService {
         }
         let caller = access::Caller::from_request(request.extensions());
         access::warn_of_tenant(|name| caller.name().is_none() && request.headers().contains_key(name));
-        let sender = SenderId::from_request(request.headers(), request.extensions());
         let memory = self.pool.request();
         let message = read_message(request, &memory).await.inspect_err(|status| {
             let kind = match status.code() {
@@ -83,8 +82,7 @@ impl OtlpService {
             };
             self.receiver.count_unread(&StorageError::new(kind, status.message()));
         })?;
-        let received =
-            self.receiver.receive_grpc(&caller, sender, message.bytes, message.compression, &memory).await;
+        let received = self.receiver.receive_grpc(&caller, message.bytes, message.compression, &memory).await;
         received.map_err(|outcome| match outcome.verdict {
             // Exporters retry on this status.
             PushVerdict::Later(reason) => Status::unavailable(reason),

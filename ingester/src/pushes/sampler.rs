@@ -105,13 +105,7 @@ impl PushedGroupSampler {
             let samples = request.series.len() as u64;
             let pushed = self
                 .intake
-                .push(
-                    Protocol::Pushgateway,
-                    &access::Caller::UNRESTRICTED,
-                    None,
-                    request,
-                    Vec::from_iter(repeated),
-                )
+                .push(Protocol::Pushgateway, &access::Caller::UNRESTRICTED, request, Vec::from_iter(repeated))
                 .await;
             if let PushVerdict::Later(example) | PushVerdict::Failed(example) = pushed.verdict {
                 let refusal = PushRefusal { reason: RefusalReason::Unavailable, samples, example };

@@ -1,9 +1,12 @@
 //! Keeps a sender on one ingester, as far as the load allows. An ingester remembers where the series of its senders are, and could not
-//! remember those of all. It also sees best whether a sender's pushes may wait when it gets all of them.
+//! remember those of all.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use axum::extract::ConnectInfo;
+use http::{Extensions, HeaderMap};
 use model::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -15,6 +18,15 @@ const LOAD_PERCENT_MAX: u64 = 150;
 const LIGHT_LOAD_BYTES: u64 = 8 << 20;
 /// Recent bytes are halved at this interval.
 const HALF_LIFE: Duration = Duration::from_secs(10);
+
+/// Returns the address of a request's sender. A client that forges the header chooses only which ingester receives its samples.
+pub(super) fn sender_address(headers: &HeaderMap, extensions: &Extensions) -> Option<Vec<u8>> {
+    if let Some(list) = headers.get("x-forwarded-for") {
+        return list.as_bytes().split(|byte| *byte == b',').next().map(<[u8]>::to_vec);
+    }
+    let peer = extensions.get::<ConnectInfo<SocketAddr>>()?;
+    Some(peer.0.ip().to_string().into_bytes())
+}
 
 /// The bytes that were recently sent to each ingester.
 #[derive(Default)]

@@ -162,13 +162,4 @@ pub trait Appender: Send + Sync {
     /// Kind `Unavailable` or `Timeout`: some samples may or may not be stored; the same write may be sent again, since
     /// equal samples count as duplicates. Kind `LimitExceeded` when buffers are full: try again later.
     async fn append(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError>;
-
-    /// Writes like [`Self::append`], but may wait for the next [`WRITE_TICK`] to share the work with other writes. Duplicates may then
-    /// count as accepted, and the reverse.
-    ///
-    /// # Errors
-    /// Fails like [`Self::append`].
-    async fn append_on_tick(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
-        self.append(request).await
-    }
 }

@@ -4,7 +4,7 @@
 //! 1. removes the series that the caller's tenant may not write (`ownership`);
 //! 2. relabels the rest (`relabeling`);
 //! 3. drops the series of the standby of an HA pair (`pairs`);
-//! 4. checks the tenant's rate, and appends what is left, at once or at the next write tick (`pacing`).
+//! 4. checks the tenant's rate, and appends what is left.
 //!
 //! Nothing is buffered or retried here. The sender waits until the shards have committed its samples, and the `outcome` tells it
 //! whether they are stored, refused for good, or to be sent again. Until then, the sender has the only safe copy.
@@ -12,7 +12,6 @@
 mod merges;
 mod outcome;
 mod ownership;
-mod pacing;
 mod pairs;
 mod refusals;
 mod relabeling;
@@ -24,7 +23,7 @@ use std::sync::Arc;
 
 use access::{Caller, FollowedTenants};
 use config::{RelabelAction, RelabelRule};
-use model::{ErrorKind, ErrorReason, MetricMetadata, TimestampMs};
+use model::{ErrorKind, ErrorReason, MetricMetadata};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -32,8 +31,6 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use self::merges::SeriesSources;
 pub use self::outcome::{PushOutcome, PushVerdict};
 pub(crate) use self::outcome::{add_retry_after, respond_with};
-use self::pacing::SenderPacing;
-pub use self::pacing::{FORWARDED_FOR, SenderId, sender_address};
 use self::pairs::{DroppedSeries, keep_elected};
 pub use self::pairs::{HaPairs, HaVerdict};
 pub use self::refusals::{PushRefusal, RefusalReason};
@@ -87,7 +84,6 @@ pub struct Intake {
     pairs: Arc<dyn HaPairs>,
     observer: Arc<dyn PushObserver>,
     slots: Semaphore,
-    pacing: SenderPacing,
     stored_metadata: StoredMetadata,
     relabel_rules: Mutex<Arc<[RelabelRule]>>,
     sources: Arc<Mutex<SeriesSources>>,
@@ -111,7 +107,6 @@ impl Intake {
             pairs,
             observer,
             slots,
-            pacing: SenderPacing::default(),
             stored_metadata: StoredMetadata::default(),
             relabel_rules: Mutex::default(),
             sources: Arc::default(),
@@ -141,17 +136,16 @@ impl Intake {
         self.slots.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Appends the decoded samples; `left_out` is what the decoder refused. A push without a sender never waits for others.
+    /// Appends the decoded samples; `left_out` is what the decoder refused.
     pub async fn push(
         &self,
         protocol: Protocol,
         caller: &Caller,
-        sender: Option<SenderId>,
         mut request: WriteRequest,
         mut left_out: Vec<PushRefusal>,
     ) -> PushOutcome {
         left_out.extend(ownership::keep_own(caller, &mut request.series));
-        let outcome = self.store(protocol, caller, sender, request, left_out).await;
+        let outcome = self.store(protocol, caller, request, left_out).await;
         let outcome = outcome.unwrap_or_else(|error| PushOutcome::from_error(&error));
         caller.count_written(outcome.stored());
         self.observer.count_push(protocol, &outcome);
@@ -180,7 +174,6 @@ impl Intake {
         &self,
         protocol: Protocol,
         caller: &Caller,
-        sender: Option<SenderId>,
         mut request: WriteRequest,
         mut left_out: Vec<PushRefusal>,
     ) -> Result<PushOutcome, StorageError> {
@@ -203,14 +196,14 @@ impl Intake {
             ownership::mark_owner(caller, &mut request);
         }
         let mut outcome = match ha_drops.refusals.first() {
-            None => self.append(protocol, sender, request).await?,
+            None => self.append(protocol, request).await?,
             // The election has left nothing, as is usual for a standby, so no shard is called.
             Some(refusal) if request.series.is_empty() => {
                 PushOutcome::from_verdict(PushVerdict::PassedOver(refusal.example.clone()))
             }
             Some(refusal) => {
                 let verdict = PushVerdict::PassedOver(format!("partly stored: {}", refusal.example));
-                PushOutcome { verdict, ..self.append(protocol, sender, request).await? }
+                PushOutcome { verdict, ..self.append(protocol, request).await? }
             }
         };
         // Neither is a loss, and a sender treats a count of zero as a failure.
@@ -249,13 +242,8 @@ impl Intake {
     async fn append(
         &self,
         protocol: Protocol,
-        sender: Option<SenderId>,
         mut request: WriteRequest,
     ) -> Result<PushOutcome, StorageError> {
-        let now_ms = TimestampMs::now();
-        let open_push = sender.map(|sender| self.pacing.begin(sender, now_ms));
-        let may_wait =
-            open_push.as_ref().is_some_and(|push| push.may_wait) && pacing::is_current(&request, now_ms);
         let new_metadata = self.stored_metadata.keep_new(&mut request.metadata);
         let mut totals = PointCounts::default();
         request.series.iter().for_each(|series| totals.add(series));
@@ -265,10 +253,8 @@ impl Intake {
             Protocol::RemoteWrite1 | Protocol::Otlp | Protocol::Pushgateway => Vec::new(),
         };
         let histogram_request = WriteRequest { series: histogram_series, metadata: Vec::new() };
-        let (floats, histograms) = tokio::join!(
-            self.append_unless_empty(request, may_wait),
-            self.append_unless_empty(histogram_request, may_wait)
-        );
+        let (floats, histograms) =
+            tokio::join!(self.append_unless_empty(request), self.append_unless_empty(histogram_request));
         let mut outcome = floats?;
         let histograms = histograms?;
         // Only now is the metadata stored. After a failure, the sender's retry must bring it to the shards again.
@@ -286,19 +272,11 @@ impl Intake {
         })
     }
 
-    async fn append_unless_empty(
-        &self,
-        request: WriteRequest,
-        may_wait: bool,
-    ) -> Result<AppendOutcome, StorageError> {
+    async fn append_unless_empty(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
         if request.series.is_empty() && request.metadata.is_empty() {
             return Ok(AppendOutcome::default());
         }
-        if may_wait {
-            self.appender.append_on_tick(request).await
-        } else {
-            self.appender.append(request).await
-        }
+        self.appender.append(request).await
     }
 }
 

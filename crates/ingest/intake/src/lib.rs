@@ -22,8 +22,8 @@ use route_table::RouteTable;
 use storage::StorageError;
 
 pub use self::intake::{
-    FORWARDED_FOR, HaPair, HaPairs, HaSender, HaVerdict, Intake, Protocol, PushObserver, PushOutcome,
-    PushRefusal, PushVerdict, RefusalReason, SenderId, sender_address,
+    HaPair, HaPairs, HaSender, HaVerdict, Intake, Protocol, PushObserver, PushOutcome, PushRefusal,
+    PushVerdict, RefusalReason,
 };
 pub use self::otlp::{OTLP_ENDPOINTS, OtlpReceiver};
 pub use self::pushgateway::{PUSH_GROUP_ENDPOINT, PUSHED_GROUPS_ENDPOINT, PushedGroups};

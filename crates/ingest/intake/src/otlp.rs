@@ -23,7 +23,7 @@ use storage::{RequestMemory, SeriesWrite, StorageError};
 
 use crate::body_error;
 use crate::intake::{
-    Intake, Protocol, PushOutcome, PushRefusal, PushVerdict, RefusalReason, SenderId, add_retry_after,
+    Intake, Protocol, PushOutcome, PushRefusal, PushVerdict, RefusalReason, add_retry_after,
     decode_off_thread, respond_with,
 };
 use crate::remote_write::BODY_BYTES_MAX;
@@ -88,7 +88,6 @@ impl OtlpReceiver {
     pub async fn receive_grpc(
         &self,
         caller: &Caller,
-        sender: Option<SenderId>,
         message: Bytes,
         compression: Compression,
         memory: &RequestMemory,
@@ -97,7 +96,7 @@ impl OtlpReceiver {
             let message = compression.decompress(message, MESSAGE_BYTES_MAX, memory).map_err(body_error)?;
             otlp::from_protobuf(&message, memory)
         };
-        self.receive(caller, sender, Box::new(decode), memory).await
+        self.receive(caller, Box::new(decode), memory).await
     }
 
     /// Counts a gRPC call whose message was not read.
@@ -108,7 +107,6 @@ impl OtlpReceiver {
     async fn receive(
         &self,
         caller: &Caller,
-        sender: Option<SenderId>,
         decode: DecodeRequest,
         memory: &RequestMemory,
     ) -> Result<ExportMetricsServiceResponse, PushOutcome> {
@@ -124,7 +122,7 @@ impl OtlpReceiver {
         if !(self.stores_deltas)() {
             left_out.extend(take_deltas(&mut translated.request.series));
         }
-        let outcome = self.intake.push(Protocol::Otlp, caller, sender, translated.request, left_out).await;
+        let outcome = self.intake.push(Protocol::Otlp, caller, translated.request, left_out).await;
         let partial_success = match &outcome.verdict {
             PushVerdict::Stored | PushVerdict::PassedOver(_) => None,
             PushVerdict::Refused(reason) => Some(ExportMetricsPartialSuccess {
@@ -171,9 +169,7 @@ async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Respo
             Form::Json => otlp::from_json(&body, memory),
         }
     };
-    let sender = SenderId::from_request(&parts.headers, &parts.extensions);
-    match receiver.receive(&Caller::from_request(&parts.extensions), sender, Box::new(decode), &memory).await
-    {
+    match receiver.receive(&Caller::from_request(&parts.extensions), Box::new(decode), &memory).await {
         Ok(response) => respond(form, &response),
         Err(outcome) => refuse(form, &outcome),
     }

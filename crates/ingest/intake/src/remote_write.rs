@@ -23,7 +23,7 @@ use route_table::{Access, Endpoint, RouteTable, post};
 use storage::StorageError;
 
 use crate::body_error;
-use crate::intake::{Intake, Protocol, PushOutcome, SenderId, decode_off_thread, respond_with};
+use crate::intake::{Intake, Protocol, PushOutcome, decode_off_thread, respond_with};
 use decode::{DecodedWrite, Message, decode};
 
 /// Served by ingesters, and forwarded by queriers.
@@ -98,7 +98,6 @@ async fn decode_and_push(
 ) -> Result<PushOutcome, StorageError> {
     let memory = request_memory(request.extensions());
     let caller = access::Caller::from_request(request.extensions());
-    let sender = SenderId::from_request(request.headers(), request.extensions());
     let body = read_body(request.into_body(), BODY_BYTES_MAX, &memory).await.map_err(body_error)?;
     // The slot is taken after the body has arrived, so that slow senders cannot occupy all of them.
     let _slot = intake.acquire_slot().await;
@@ -108,7 +107,7 @@ async fn decode_and_push(
         let memory = memory.clone();
         decode_off_thread(move || Ok(decode(message, &body, &memory)?)).await?
     };
-    Ok(intake.push(message.protocol(), &caller, sender, request, Vec::from_iter(invalid)).await)
+    Ok(intake.push(message.protocol(), &caller, request, Vec::from_iter(invalid)).await)
 }
 
 /// Decodes an uncompressed message of either version.

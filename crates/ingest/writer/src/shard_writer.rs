@@ -158,6 +158,17 @@ impl ShardWriter {
         StoredForms::new(&state, || times.min()).apply(data);
     }
 
+    /// Appends like [`Appender::append`], but waits for the next [`storage::WRITE_TICK`] to share batches with other pushes. Duplicates may
+    /// then count as accepted, and the reverse.
+    ///
+    /// # Errors
+    /// Fails like [`Appender::append`].
+    pub async fn append_on_tick(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
+        let timing =
+            if join::may_wait(&self.session.state()) { PushTiming::OnTick } else { PushTiming::AtOnce };
+        self.append_push(request, timing).await
+    }
+
     /// Appends a push, at once or at the next write tick.
     async fn append_push(
         &self,
@@ -335,12 +346,6 @@ impl ShardWriter {
 impl Appender for ShardWriter {
     async fn append(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
         self.append_push(request, PushTiming::AtOnce).await
-    }
-
-    async fn append_on_tick(&self, request: WriteRequest) -> Result<AppendOutcome, StorageError> {
-        let timing =
-            if join::may_wait(&self.session.state()) { PushTiming::OnTick } else { PushTiming::AtOnce };
-        self.append_push(request, timing).await
     }
 }
 

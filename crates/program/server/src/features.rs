@@ -18,9 +18,10 @@ const START_TIMESTAMPS: &str = "use-start-timestamps";
 const PER_STEP_STATS: &str = "promql-per-step-stats";
 const QUERY_COST: &str = "query-cost";
 const ZSTD_SCRAPE: &str = "zstd-scrape";
+const JOIN_PUSHES: &str = "join-pushes";
 
 /// Names that change what this process does.
-const EFFECTIVE: [&str; 9] = [
+const EFFECTIVE: [&str; 10] = [
     AUTO_RELOAD,
     EXPERIMENTAL_FUNCTIONS,
     FILL_MODIFIERS,
@@ -30,6 +31,7 @@ const EFFECTIVE: [&str; 9] = [
     PER_STEP_STATS,
     QUERY_COST,
     ZSTD_SCRAPE,
+    JOIN_PUSHES,
 ];
 
 /// Names that Prometheus knows or knew; Norn either always does what they ask for, or does not do it at all.
@@ -131,6 +133,11 @@ impl FeatureFlags {
             samples_read_max: cost.samples_read_max,
             duration_max: cost.duration_max_ms.map(Duration::from_millis),
         }
+    }
+
+    /// Returns whether pushes wait for one another, to share batches and log entries.
+    pub(crate) fn join_pushes(&self) -> bool {
+        self.has(JOIN_PUSHES)
     }
 
     /// Returns whether targets are asked for bodies compressed by Zstandard.

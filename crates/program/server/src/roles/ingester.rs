@@ -93,6 +93,7 @@ fn configure_pushes(builder: &RoleBuilder<'_>) -> PushConfig {
         otlp: settings.config.otlp.clone(),
         ha_pairs: settings.config.norn.ha_pairs.clone().unwrap_or_default(),
         sample_interval: Duration::from_millis(settings.config.global.scrape_interval_ms),
+        joins_pushes: settings.features.join_pushes(),
         request_pool: Arc::clone(&builder.process.request_pool),
         tenants: builder.process.admission.tenants(),
     }
