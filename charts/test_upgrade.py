@@ -68,6 +68,24 @@ class Upgrade(unittest.TestCase):
             for name in ("norn.yml", "objstore.yml"):
                 self.assertEqual(after.file(name), before.file(name))
 
+    def test_a_default_request_gives_way_to_a_lower_limit(self) -> None:
+        cases: list[tuple[Tree, Tree]] = [
+            ({"cpu": "100m", "memory": "384Mi"}, {"cpu": "100m", "memory": "384Mi"}),
+            ({"cpu": 0.1, "memory": "520M"}, {"cpu": 0.1, "memory": "520M"}),
+            ({"cpu": 1, "memory": 400_000_000}, {"cpu": "150m", "memory": 400_000_000}),
+            ({"memory": "0.75Gi"}, {"cpu": "150m", "memory": "512Mi"}),
+        ]
+        for limits, requests in cases:
+            pod = Release(BUCKET, {"scraper": {"resources": {"limits": limits}}}).pod("norn-ingester")
+            scraper = next(one for one in pod["containers"] if one["name"] == "scraper")
+            self.assertEqual(scraper["resources"]["requests"], requests)
+            self.assertEqual(scraper["resizePolicy"], [{"resourceName": "memory", "restartPolicy": "RestartContainer"}])
+
+    def test_only_the_large_values_let_pushes_wait(self) -> None:
+        flag = "--enable-feature=join-pushes"
+        self.assertNotIn(flag, Release(BUCKET).args("norn-ingester"))
+        self.assertIn(flag, Release(BUCKET, preset("large")).args("norn-ingester"))
+
     def test_reused_values_lack_the_new_defaults(self) -> None:
         shutil.copy(self.old / "values.yaml", self.new)
         for values in (BUCKET, preset("minio", self.old), read(CHART.parent / "released/all-values-0.2.0.yaml")):

@@ -15,9 +15,10 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// default of four arenas per CPU, each arena keeps pages that no query uses any more. With few arenas the threads share them,
 /// and pages that stay unused for five seconds go back to the system. Sooner, the buffers of writes would be faulted in again and again.
 /// A thread trims its cache after each MiB that it allocates; with the default of 64 KiB it would do so for each HTTP request.
+/// Transparent huge pages would keep memory resident that the allocator counts as free, and so the memory account would miss it.
 #[unsafe(export_name = "_rjem_malloc_conf")]
-pub(crate) static MALLOC_CONF: &[u8; 76] =
-    b"narenas:4,dirty_decay_ms:5000,muzzy_decay_ms:0,tcache_gc_incr_bytes:1048576\0";
+pub(crate) static MALLOC_CONF: &[u8; 86] =
+    b"narenas:4,dirty_decay_ms:5000,muzzy_decay_ms:0,tcache_gc_incr_bytes:1048576,thp:never\0";
 
 fn main() -> ExitCode {
     let line = match cli::parse(std::env::args_os()) {

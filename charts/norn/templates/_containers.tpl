@@ -77,6 +77,26 @@ web.enable-admin-api: null
 {{- end }}
 {{- end }}
 
+{{/* A quantity of Kubernetes as a plain number. */}}
+{{- define "norn.quantity" -}}
+{{- $units := dict "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
+{{- $unit := regexFind "[a-zA-Z]+$" (toString .) -}}
+{{ mulf (toString . | trimSuffix $unit | float64) (get $units $unit | default 1) }}
+{{- end }}
+
+{{/* The resources of a container. Kubernetes refuses a request above its limit, as a default request may be above a limit from the values. */}}
+{{- define "norn.resources" -}}
+{{- $resources := deepCopy . -}}
+{{- range $name, $request := $resources.requests }}
+{{- $limit := get ($resources.limits | default dict) $name }}
+{{- if and $request $limit (gt (include "norn.quantity" $request | float64) (include "norn.quantity" $limit | float64)) }}
+{{- $_ := set $resources.requests $name $limit }}
+{{- end }}
+{{- end -}}
+resources:
+  {{- toYaml $resources | nindent 2 }}
+{{- end }}
+
 {{/* A container. Takes root, component, role, preStopSeconds and keepsPlacement. */}}
 {{- define "norn.container" -}}
 {{- $values := .root.Values -}}
@@ -168,7 +188,8 @@ lifecycle: {preStop: {sleep: {seconds: {{ .preStopSeconds }}}}}
 {{- with and (not .keepsPlacement) (not (contains "ephemeral-storage" (toJson $resources))) (include "norn.nodeDisk" .) }}
 {{- $_ := merge $resources (dict "requests" (dict "ephemeral-storage" .)) }}
 {{- end }}
-resources:
-  {{- toYaml $resources | nindent 2 }}
+{{ include "norn.resources" $resources }}
+# A process reads its memory limit once.
+resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}]
 {{ include "norn.volumeMounts" (dict "mounts" (include "norn.roleMounts" .) "owners" (list $values $role)) }}
 {{- end }}
