@@ -186,7 +186,7 @@ fn what_a_start_refuses_fails_both_checks() {
     let sections = [
         ("objstore: {type: S3, config: {bucket: b, endpoint: 'http://127.0.0.1'}}".to_owned(), "endpoint"),
         ("objstore_file: wrong.yml".to_owned(), "wrong.yml"),
-        ("cluster: {key_file: absent.key}".to_owned(), "norn.cluster.key_file"),
+        ("cluster: {key_file: wrong.yml}".to_owned(), "norn.cluster.key_file"),
         ("alertmanager: {config_file: wrong.yml}".to_owned(), "wrong.yml"),
         ("global: {cluster_files: [wrong.yml]}".to_owned(), "wrong.yml"),
         (format!("global: {{clusters: [{{{entry}, mirror_of: b}}]}}"), "mirror_of"),
@@ -206,4 +206,26 @@ fn what_a_start_refuses_fails_both_checks() {
         check(dir, "check config norn.yml", 1, &[("", cause)]);
         check(dir, "doctor --config.file=norn.yml --skip=zones,storage-class", 1, &[("FAIL", cause)]);
     }
+}
+
+#[test]
+fn a_check_without_the_secrets_warns_and_checks_the_rest() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let text = "rule_files: [rules.yml]\nnorn: {objstore_file: a, alertmanager: {config_file: b}, \
+                cluster: {key_file: c, tls: {cert_file: d, key_file: e, ca_file: f}}}";
+    fs::write(dir.join("norn.yml"), text).expect("a file");
+    let keys = ["objstore_file", "alertmanager.config_file", "cluster.key_file", "cluster.tls"];
+    for (expression, code) in [("up", 0), ("sum(", 1)] {
+        let rules = format!("groups: [{{name: g, rules: [{{record: a, expr: '{expression}'}}]}}]");
+        fs::write(dir.join("rules.yml"), rules).expect("a file");
+        check(dir, "check config norn.yml", code, &keys.map(|key| ("  WARNING", key)));
+    }
+    fs::write(dir.join("norn.yml"), "norn: {cluster: {key_file: absent.key}}").expect("a file");
+    check(
+        dir,
+        "doctor --config.file=norn.yml --skip=zones,storage-class",
+        1,
+        &[("FAIL", "cluster.key_file")],
+    );
 }

@@ -6,8 +6,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use config::HttpClient;
+use config::objstore::ObjstoreSource;
 use config::rules::{RuleConfig, RuleFile, UnknownKeys};
+use config::{HttpClient, NornConfig};
 use discovery::{Config, DiscoveryConfig};
 use notifier::NotifierSetup;
 use ruler::RuleSyntax;
@@ -166,11 +167,35 @@ fn complete(mut config: Config, is_syntax_only: bool) -> anyhow::Result<(Config,
         let found = fs::metadata(file);
         found.with_context(|| format!("norn.global: error checking file {file:?}"))?;
     }
-    settings::validate_named_files(&config.norn)?;
+    let present = leave_out_absent_secrets(config.norn.clone(), &mut config.warnings);
+    settings::validate_named_files(&present)?;
     target_files(&mut config)?;
     let warnings = super::tenants::check(&config)?;
     config.warnings.extend(warnings);
     Ok((config, rule_files))
+}
+
+/// Removes the settings whose secret files are not on this machine, as in a pipeline, and warns of each.
+fn leave_out_absent_secrets(mut norn: NornConfig, warnings: &mut Vec<String>) -> NornConfig {
+    let mut warn_if_absent = |key: &str, file: &Path| {
+        let is_absent = !file.exists();
+        if is_absent {
+            warnings
+                .push(format!("WARNING: file {file:?} for {key} does not exist, and Norn needs it to start"));
+        }
+        is_absent
+    };
+    norn.cluster.key_file.take_if(|file| warn_if_absent("norn.cluster.key_file", file));
+    norn.cluster.tls.take_if(|tls| {
+        let files = [&tls.certificate_file, &tls.private_key_file, &tls.authorities_file];
+        files.iter().any(|file| warn_if_absent("norn.cluster.tls", file))
+    });
+    norn.objstore.take_if(|source| match source {
+        ObjstoreSource::File(file) => warn_if_absent("norn.objstore_file", file),
+        ObjstoreSource::Inline(_) => false,
+    });
+    norn.alertmanager_file.take_if(|file| warn_if_absent("norn.alertmanager.config_file", file));
+    norn
 }
 
 /// Reads the files that list targets; a missing one is only a warning.
