@@ -10,7 +10,7 @@ use discovery::ScrapeConfig;
 use discovery::kubernetes::KubernetesClusters;
 use remote_write_client::RemoteReceivers;
 
-/// How many samples may wait for an append, over all targets: about 100 MB.
+/// The default number of samples that may wait for an append, over all targets.
 const WAITING_SAMPLES_MAX: usize = 4_000_000;
 /// The default memory limit for the series of all targets.
 const SERIES_BYTES_MAX: usize = 1 << 30;
@@ -55,6 +55,9 @@ pub struct ScraperConfig {
 }
 
 impl ScraperConfig {
+    /// The memory of a sample that waits for an append, with the spare room of its list.
+    pub const WAITING_SAMPLE_BYTES: usize = size_of::<writer::HandleSample>() * 5 / 4;
+
     /// Returns the defaults for these jobs.
     pub fn new(jobs: Vec<ScrapeConfig>) -> Self {
         let global = ScrapeDefaults::default();

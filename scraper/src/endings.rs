@@ -20,7 +20,8 @@ use session::SampleTimesError;
 use tracing::warn;
 use writer::{AppendData, SeriesHandle, marker_delay};
 
-use crate::collect::{markers, remote_items};
+use crate::collect::markers;
+use crate::held_scrapes::{self, FinishedScrape};
 use crate::role::ScraperShared;
 use crate::schedule::ScrapeSchedule;
 use crate::status::TargetStatus;
@@ -286,11 +287,9 @@ fn write_markers(
         return;
     }
     let data = AppendData { samples: markers(series, time_ms).collect(), ..AppendData::default() };
-    shared.remotes.push(|| remote_items(&data), &[]);
-    if shared.stores_samples {
-        // They get a status of their own, so that their outcome does not replace that of the target's last scrape.
-        shared.buffer.push(&Arc::new(TargetStatus::new(target.clone())), data);
-    }
+    // They get a status of their own, so that their outcome does not replace that of the target's last scrape.
+    let status = Arc::new(TargetStatus::new(target.clone()));
+    held_scrapes::submit(shared, FinishedScrape { status, data, membership: None });
 }
 
 fn note_failure(shared: &ScraperShared, target: &ScrapeTarget, reason: &str) {

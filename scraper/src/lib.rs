@@ -7,7 +7,7 @@
 //! 1. `discovery` follows the jobs and discovered targets; `target_list` builds the list of targets, relabelled
 //!    (`populate`).
 //! 2. The `reconciler` compares the targets owned by this process (`ownership`) with those being scraped, and starts
-//!    and ends loops. Without a membership the loops pause.
+//!    and ends loops. While the membership has lapsed, their scrapes are held (`held_scrapes`), and when it ends they pause.
 //! 3. A loop (`target_loop`) requests the metrics once per interval (`fetch`), converts them to samples (`collect`,
 //!    `reading`) with the state of earlier scrapes (`series_cache`, `families`), and pushes them to the `write_buffer`,
 //!    which appends them in order, together with those of other targets, and waits during elections within limits.
@@ -30,6 +30,7 @@ mod error;
 mod failure_log;
 mod families;
 mod fetch;
+mod held_scrapes;
 mod job_reports;
 mod labelling;
 mod metrics;

@@ -105,7 +105,7 @@ service::metrics! {
         pub(crate) unscraped: Gauge = "norn_scraper_unscraped_targets",
         /// Samples waiting to be appended
         pub(crate) waiting_samples: Gauge = "norn_scraper_waiting_samples",
-        /// Scrapes skipped because the membership may have expired
+        /// Scrapes skipped or discarded because another scraper may have had their targets
         pub(crate) fenced: Counter = "norn_scraper_fenced_scrapes",
         /// Targets whose series got their staleness markers too early, or not at all, after a removal or a takeover
         pub(crate) failed_endings: Counter = "norn_scraper_series_endings_failed",

@@ -33,7 +33,7 @@ const SHARE_STEPS: u64 = 16;
 /// The inputs of the decision. Equal values mean equal ownership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TargetOwnership {
-    /// This scraper, while its membership is valid.
+    /// This scraper, while it is a member.
     own: Option<LiveMembership>,
     /// All live scrapers, ordered by id.
     live: Vec<NodeId>,

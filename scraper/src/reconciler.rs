@@ -4,8 +4,9 @@
 //! without a message. The plan is pure ([`TargetOwnership`]); it is carried out by starting missing loops and ending
 //! superfluous ones.
 //!
-//! Without a membership no plan is carried out: the loops pause and keep their series. A scraper whose membership lapsed for lack of processor
-//! time would otherwise have to read and send all labels again, and lapse again.
+//! A membership that has only lapsed keeps its targets, and their scrapes are held (`held_scrapes`). Once it has ended, no plan is
+//! carried out: the loops pause and keep their series. A scraper whose membership ended for lack of processor
+//! time would otherwise have to read and send all labels again, and lose it again.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
 use crate::endings::{self, OpenSeries};
+use crate::held_scrapes;
 use crate::ownership::{HAND_OVER_WAIT, TargetOwnership};
 use crate::removed_targets::RemovedTargets;
 use crate::role::ScraperShared;
@@ -123,11 +125,13 @@ impl LoopReconciler {
                 error!(%error, "scrape loop failed while stopping");
             }
         }
+        held_scrapes::settle_all(&self.shared);
         Ok(())
     }
 
     fn reconcile(&mut self) {
-        let ownership = TargetOwnership::new(self.shared.session.membership(), &self.shared.session.state());
+        let ownership =
+            TargetOwnership::new(self.shared.session.presumed_membership(), &self.shared.session.state());
         let targets = self.targets.borrow_and_update().clone();
         self.update_gate(&ownership, &targets);
         if self.seen.as_ref().is_some_and(|(owned, list)| *owned == ownership && Arc::ptr_eq(list, &targets))
@@ -171,6 +175,9 @@ impl LoopReconciler {
     fn update_gate(&mut self, ownership: &TargetOwnership, targets: &TargetList) {
         if !ownership.is_member() {
             return self.gate.close("not a cluster member; scraping paused");
+        }
+        if self.shared.session.membership().is_none() {
+            return self.gate.close("the control group does not renew it; scrapes are held until it does");
         }
         if self.discovery_deadline.is_some_and(|deadline| Instant::now() < deadline) {
             for (job, health) in &targets.health {

@@ -22,6 +22,7 @@ use writer::ShardWriter;
 use crate::discovery as follow;
 use crate::endings::{LOOKUPS_AT_ONCE_MAX, WAITING_SERIES_MAX};
 use crate::failure_log::FailureLogs;
+use crate::held_scrapes::{self, HeldScrapes};
 use crate::metrics::ScraperMetrics;
 use crate::reconciler::{LoopReconciler, ScrapeClearance};
 use crate::scrape_service::ScrapeService;
@@ -40,6 +41,7 @@ pub(crate) struct ScraperShared {
     /// See [`ScraperConfig::zone`].
     pub(crate) zone: String,
     pub(crate) buffer: Arc<WriteBuffer>,
+    pub(crate) held: HeldScrapes,
     /// Remote write to other systems.
     pub(crate) remotes: Arc<RemoteReceivers>,
     pub(crate) metrics: ScraperMetrics,
@@ -108,6 +110,7 @@ impl Scraper {
             session,
             zone: config.zone,
             buffer,
+            held: HeldScrapes::default(),
             remotes: config.remotes,
             metrics,
             cpu: Semaphore::new(processors),
@@ -172,6 +175,7 @@ impl Scraper {
         self.spawn_until_shutdown("reports of jobs", reporting);
         let check = UnscrapedCheck::new(self.shared.clone(), self.board.clone(), self.unscraped_alarm_delay);
         self.spawn_until_shutdown("check for unscraped targets", check.run(self.targets.subscribe()));
+        self.spawn_until_shutdown("held scrapes", held_scrapes::run(self.shared.clone()));
         let reconciler = LoopReconciler::new(
             self.shared.clone(),
             self.board.clone(),

@@ -34,6 +34,12 @@ impl WaitingPart {
         self.part.data.samples.len()
     }
 
+    /// Returns how many samples the part counts for in the limit of its queue.
+    fn weight(&self) -> usize {
+        // An unplaced part has no size yet.
+        self.part.size.weight().max(self.samples())
+    }
+
     /// Divides the part again, in order.
     fn divide(self, map: &ShardMap) -> impl DoubleEndedIterator<Item = Self> {
         let Self { part, scraped, due, report } = self;
@@ -94,7 +100,7 @@ impl ShardQueue {
 
     fn count(&mut self, part: &WaitingPart) {
         self.size = self.size.plus(part.part.size);
-        self.samples += part.samples();
+        self.samples += part.weight();
     }
 }
 
@@ -104,11 +110,16 @@ impl ShardQueues {
         self.queues.values().all(ShardQueue::is_empty)
     }
 
+    /// Returns how many samples count towards the limits of all queues.
+    pub(crate) fn weight(&self) -> usize {
+        self.queues.values().map(|queue| queue.samples).sum()
+    }
+
     /// Adds a part at the end of its shard's queue. Returns it if the shard has `samples_max` samples already; an empty queue
     /// accepts a part of any size.
     pub(crate) fn push(&mut self, part: WaitingPart, samples_max: usize) -> Result<(), Box<WaitingPart>> {
         let queue = self.queues.entry(part.part.shard).or_default();
-        if queue.samples > 0 && queue.samples + part.samples() > samples_max {
+        if queue.samples > 0 && queue.samples + part.weight() > samples_max {
             return Err(Box::new(part));
         }
         queue.push_back(part);
@@ -146,7 +157,7 @@ impl ShardQueues {
             batch.extend(queue.waiting.pop_front());
         }
         queue.size = queue.waiting.iter().fold(PartSize::default(), |size, part| size.plus(part.part.size));
-        let samples = batch.iter().map(WaitingPart::samples).sum();
+        let samples = batch.iter().map(WaitingPart::weight).sum();
         let newest = batch.iter().map(|part| part.part.newest).min().unwrap_or(self.newest);
         queue.in_flight = Some(BatchInFlight { samples, newest });
         Some((shard, batch))

@@ -1,7 +1,7 @@
 //! Scrapes one target as long as this process owns it.
 //!
 //! Life cycle: 1. wait for the next planned time; 2. send the request, if this process still owns the target; 3. collect
-//! samples on a CPU thread; 4. pass them to the write buffer; repeat until the reconciler ends the loop. While the process has no membership, the loop skips
+//! samples on a CPU thread; 4. pass them on (`held_scrapes`); repeat until the reconciler ends the loop. Between two memberships, the loop skips
 //! its scrapes and keeps its series.
 //!
 //! No series stays open when a loop ends. A loop that replaces it gets the list, another scraper finds the series in the shards, and those of a
@@ -11,7 +11,6 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use cluster::ClusterLevel;
 use model::TimestampMs;
 use session::LiveMembership;
 use tokio::sync::oneshot;
@@ -19,9 +18,10 @@ use tracing::{Instrument as _, Span, debug, field, info_span};
 use writer::AppendData;
 
 use crate::ScraperError;
-use crate::collect::{ScrapeCounts, TargetMemory, collect, markers, remote_items};
+use crate::collect::{ScrapeCounts, TargetMemory, collect, markers};
 use crate::endings::{self, OpenSeries};
 use crate::fetch::{ScrapeResponse, TargetClient};
+use crate::held_scrapes::{self, FinishedScrape};
 use crate::metrics::DropReason;
 use crate::ownership::TargetOwnership;
 use crate::report::ReportSeries;
@@ -29,7 +29,6 @@ use crate::role::ScraperShared;
 use crate::schedule::ScrapeSchedule;
 use crate::status::{LastScrape, TargetHealth, TargetStatus};
 use crate::target::ScrapeTarget;
-use crate::tenants::mark_owner;
 
 /// Why a loop ends.
 pub(crate) enum LoopEnd {
@@ -120,8 +119,8 @@ impl TargetLoop {
                 reason = &mut end => break reason,
                 response = fetch(&mut self.fetcher, &target).instrument(span.clone()) => response,
             };
-            // If the process stood still during the request, the next owner may have written later samples by now.
-            if self.shared.session.membership() == Some(membership) {
+            // If the membership ended during the request, the next owner may have written later samples by now.
+            if self.shared.session.presumed_membership() == Some(membership) {
                 self.note_membership(membership);
                 self.finish(response, &target, time_ms, started).instrument(span).await;
             } else {
@@ -136,7 +135,7 @@ impl TargetLoop {
     /// have ended this loop yet.
     fn right_to_scrape(&self, target: &ScrapeTarget) -> Option<LiveMembership> {
         let session = &self.shared.session;
-        let membership = session.membership();
+        let membership = session.presumed_membership();
         let ownership = TargetOwnership::new(membership, &session.state());
         if !ownership.is_member() {
             self.shared.metrics.fenced.inc();
@@ -202,7 +201,10 @@ impl TargetLoop {
         if let Some(inherited) = self.inherited.take() {
             self.end_inherited(inherited, &mut collected, time_ms);
         }
-        self.push(collected);
+        self.shared.waiting_series.note_scraped(&collected.samples);
+        let scrape =
+            FinishedScrape { status: self.status.clone(), data: collected, membership: self.scraped_under };
+        held_scrapes::submit(&self.shared, scrape);
     }
 
     /// Runs the collection on a CPU thread, with at most one per processor at a time.
@@ -260,21 +262,7 @@ impl TargetLoop {
         }
         let mut listed = self.report.all();
         listed.extend(self.known.iter().flat_map(|known| known.series.current()));
-        OpenSeries { listed, is_incomplete: self.scraped_under != self.shared.session.membership() }
-    }
-
-    /// Passes a scrape on to the shards, and to other systems.
-    fn push(&self, mut scraped: AppendData) {
-        self.shared.waiting_series.note_scraped(&scraped.samples);
-        self.shared.remotes.push(|| remote_items(&scraped), &scraped.metadata);
-        if let Some(tenants) = &self.shared.tenants
-            && self.shared.session.state().level >= ClusterLevel::OWNER_MARKS
-        {
-            mark_owner(&mut scraped, &self.status.target, &tenants.borrow());
-        }
-        if self.shared.stores_samples {
-            self.shared.buffer.push(&self.status, scraped);
-        }
+        OpenSeries { listed, is_incomplete: self.scraped_under != self.shared.session.presumed_membership() }
     }
 }
 

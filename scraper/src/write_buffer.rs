@@ -71,6 +71,16 @@ impl WriteBuffer {
         self.log.warn("scrape", reason, samples, example);
     }
 
+    /// Returns for how many more samples there is room, over all shards.
+    pub(crate) fn room(&self) -> usize {
+        self.samples_max.saturating_sub(self.queues.lock().weight())
+    }
+
+    /// Returns how long samples may wait.
+    pub(crate) fn age_max(&self) -> Duration {
+        self.age_max
+    }
+
     /// Queues a scrape. What does not fit is dropped and counted.
     pub(crate) fn push(&self, status: &Arc<TargetStatus>, mut scraped: AppendData) {
         self.writer.canonicalize(&mut scraped);

@@ -92,19 +92,56 @@ async fn a_scraper_that_joins_gives_the_others_time_to_hear_of_it() {
     assert!(waited_ms >= 2000, "it scraped after {waited_ms} ms");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn without_a_lease_nothing_is_scraped() {
-    let cluster = ScraperCluster::with_lease(2, tests::control::SHORT_LEASE);
-    let (_all, config) = targets().await;
-    let running = cluster.scraper("scraper-0", &config).await;
-    cluster.fail_heartbeats().await;
-    // The membership expires within a second, since heartbeats fail.
-    let reason = "scraper membership: not a cluster member; scraping paused".to_owned();
-    while running.context.ready() != Err(vec![reason.clone()]) {
-        tokio::task::yield_now().await;
+/// Lets a scraper's membership lapse while its target shows the value 2, calls `meanwhile`, and lets heartbeats succeed again. Returns the
+/// values that were stored, without repetitions, and the scraper's metrics.
+async fn scrape_through_a_lapse(
+    waiting_samples_max: usize,
+    meanwhile: impl FnOnce(&ScraperCluster, &RunningScraper),
+) -> (Vec<f64>, String) {
+    let cluster = ScraperCluster::with_lease(1, Duration::from_secs(2));
+    cluster.raise_level();
+    let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
+    let jobs = jobs(&job_with(&format!("static_configs: {}", pods(&target, 1))));
+    let config = ScraperConfig { waiting_samples_max, ..ScraperConfig::new(jobs) };
+    let running = cluster.scraper_with("scraper-0", config, WriterConfig::default()).await;
+    let is_sample = |record: &AppendedSample| record.series.starts_with("m{") && !record.is_stale();
+    let mut values = vec![cluster.find(is_sample).await.value];
+
+    cluster.set_heartbeats_fail(true);
+    until("the lapse", async || running.context.ready().is_err()).await;
+    for page in ["m 2\n", "m 1\n"] {
+        target.say(TargetPage::text(page));
+        target.until_requested(target.requests() + 2).await;
     }
-    assert_eq!(urls(&cluster, &running).await, BTreeSet::new());
-    running.context.stop(Duration::from_secs(60)).await;
+    meanwhile(&cluster, &running);
+    cluster.set_heartbeats_fail(false);
+    target.say(TargetPage::text("m 3\n"));
+    while values.last() != Some(&3.0) {
+        values.push(cluster.find(is_sample).await.value);
+    }
+    values.dedup();
+    (values, running.context.metrics().encode())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scrapes_of_a_lapsed_membership_are_stored_in_order_once_it_is_renewed() {
+    let (values, _) = scrape_through_a_lapse(10_000, |_, _| {}).await;
+    assert_eq!(values, [1.0, 2.0, 1.0, 3.0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scrapes_of_a_lapsed_membership_are_discarded_if_it_has_ended() {
+    let (values, metrics) =
+        scrape_through_a_lapse(10_000, |cluster, running| cluster.expire(running.node)).await;
+    assert_eq!(values, [1.0, 3.0]);
+    assert!(!metrics.contains("norn_scraper_fenced_scrapes_total 0"), "{metrics}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scrapes_of_a_lapsed_membership_are_held_within_the_limit() {
+    let (values, metrics) = scrape_through_a_lapse(1, |_, _| {}).await;
+    assert_eq!(values, [1.0, 3.0]);
+    assert!(metrics.contains("norn_scraper_samples_dropped_total{reason=\"buffer_full\"} "), "{metrics}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -74,6 +74,14 @@ impl LeaseTable {
         true
     }
 
+    /// Notes a heartbeat that may not be answered, for lack of a majority. That gives the member no right, but a leader that regains its
+    /// majority in the same term must not take it for silent: a scraper would lose the scrapes that it holds.
+    pub(crate) fn note_alive(&self, node: NodeId, epoch: Epoch, now: Instant) {
+        if let Some(heard) = self.heard.lock().get_mut(&node).filter(|heard| heard.epoch == epoch) {
+            heard.at = heard.at.max(now);
+        }
+    }
+
     /// Notes the causes of alarms that came with a member's last heartbeat.
     pub(crate) fn note_causes(&self, node: NodeId, causes: Vec<AlarmCause>) {
         if let Some(heard) = self.heard.lock().get_mut(&node) {

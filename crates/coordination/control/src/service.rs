@@ -223,6 +223,7 @@ impl Control for ControlService {
             request.into_inner();
         let node = NodeId(node);
         let epoch = Epoch(epoch);
+        self.plane.leases.note_alive(node, epoch, Instant::now());
         // A leader that was deposed must not keep a membership alive that its successor ends.
         self.plane.group.read_barrier().await.map_err(|e| self.refuse(&e))?;
         // Followers pass the barrier as well. A heartbeat that only they know of does not keep a membership alive.

@@ -226,6 +226,11 @@ impl ClusterSession {
         self.usable().filter(|(_, until)| Instant::now() < *until).map(|(membership, _)| membership)
     }
 
+    /// Returns the membership unless it is known to have ended. It may have lapsed, so it gives no right to act.
+    pub fn presumed_membership(&self) -> Option<LiveMembership> {
+        self.held.lock().map(|held| held.membership)
+    }
+
     /// Returns the membership, and until when this process may act under it.
     fn usable(&self) -> Option<(LiveMembership, Instant)> {
         let held = (*self.held.lock())?;

@@ -30,6 +30,11 @@ pub struct AppendData {
 }
 
 impl AppendData {
+    /// Returns the size in samples. A histogram or an exemplar counts as several.
+    pub fn weight(&self) -> usize {
+        self.samples.iter().map(HandleSample::weight).sum::<usize>() + self.exemplars.len() * EXEMPLAR_WEIGHT
+    }
+
     /// Returns whether there is nothing to append.
     pub(crate) fn is_empty(&self) -> bool {
         self.samples.is_empty() && self.exemplars.is_empty() && self.metadata.is_empty()
@@ -52,6 +57,11 @@ pub struct PartSize {
 }
 
 impl PartSize {
+    /// Returns the size in samples, as [`AppendData::weight`] counts them.
+    pub fn weight(self) -> usize {
+        self.samples
+    }
+
     /// Returns whether a batch of this size is full.
     pub fn is_full(self) -> bool {
         self.samples >= BATCH_SAMPLES_MAX

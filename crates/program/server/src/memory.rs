@@ -24,6 +24,10 @@ const SCRAPED_SERIES_PERCENT: u64 = 25;
 const SCRAPED_BODIES_PERCENT: u64 = 15;
 /// Twice the largest body; more would only serve targets that never end their response.
 const SCRAPED_BODIES_BYTES_MAX: u64 = 1 << 30;
+/// The memory limit of the scraped samples that wait for their shards, in percent. Few wait while the cluster is healthy.
+const WAITING_SAMPLES_PERCENT: u64 = 25;
+/// The same beside heads in one process.
+const STANDALONE_WAITING_SAMPLES_PERCENT: u64 = 10;
 /// The memory limit of the queues of remote write, in percent. They are nearly empty while the receivers are healthy.
 const REMOTE_WRITE_PERCENT: u64 = 10;
 /// The same in an agent, which has no other copy of its samples, and no heads or queries.
@@ -54,6 +58,15 @@ pub(crate) fn for_builds_bytes() -> u64 {
 pub(crate) fn for_scraped_series_bytes(is_alone: bool) -> u64 {
     let percent = if is_alone { HEADS_PERCENT } else { SCRAPED_SERIES_PERCENT };
     share_bytes(percent)
+}
+
+/// Returns the memory limit of the scraped samples that wait for their shards.
+pub(crate) fn for_waiting_samples_bytes(mode: ProcessMode) -> u64 {
+    share_bytes(if mode == ProcessMode::Standalone {
+        STANDALONE_WAITING_SAMPLES_PERCENT
+    } else {
+        WAITING_SAMPLES_PERCENT
+    })
 }
 
 /// Returns the memory limit of the bodies that a scraper receives.

@@ -8,9 +8,12 @@ pub(crate) mod target;
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
 use cluster::{ControlCommand, ControlState, MemberRole, ShardMap};
 use model::NodeId;
 use proto::connect::Connector;
@@ -53,6 +56,7 @@ pub(crate) struct ScraperCluster {
     records: Mutex<mpsc::UnboundedReceiver<AppendedSample>>,
     metadata: Mutex<mpsc::UnboundedReceiver<model::MetricMetadata>>,
     faults: Arc<ingest::AppendFaults>,
+    heartbeats_fail: Arc<AtomicBool>,
 }
 
 /// A running scraper.
@@ -82,9 +86,18 @@ impl ScraperCluster {
         let (metadata, noted) = mpsc::unbounded_channel();
         let faults = Arc::<ingest::AppendFaults>::default();
         let ingest = ingest::FakeIngest::new(records, metadata, faults.clone());
-        connector
-            .serve_in_process(INGESTER, control.routes(Vec::new()).add_service(IngestServer::new(ingest)));
-        Self { connector, control, records: Mutex::new(recorded), metadata: Mutex::new(noted), faults }
+        let heartbeats_fail = Arc::<AtomicBool>::default();
+        let routes = control.routes(Vec::new()).add_service(IngestServer::new(ingest)).into_axum_router();
+        let routes = routes.layer(from_fn_with_state(heartbeats_fail.clone(), refuse_heartbeats));
+        connector.serve_in_process(INGESTER, routes.into());
+        Self {
+            connector,
+            control,
+            records: Mutex::new(recorded),
+            metadata: Mutex::new(noted),
+            faults,
+            heartbeats_fail,
+        }
     }
 
     /// Starts a scraper and waits until it is a member.
@@ -178,9 +191,9 @@ impl ScraperCluster {
         self.faults.refused.load(Ordering::SeqCst)
     }
 
-    /// Lets heartbeats fail, so that memberships lapse.
-    pub(crate) async fn fail_heartbeats(&self) {
-        self.control.plane.group.stop().await;
+    /// Lets heartbeats fail, so that memberships lapse, or succeed again.
+    pub(crate) fn set_heartbeats_fail(&self, fail: bool) {
+        self.heartbeats_fail.store(fail, Ordering::SeqCst);
     }
 
     /// Raises the cluster's level to the newest.
@@ -221,6 +234,13 @@ impl ScraperCluster {
         let response = ScrapeClient::new(channel).relabel_steps(request).await;
         response.map(|response| response.into_inner().steps).map_err(|status| status.code())
     }
+}
+
+async fn refuse_heartbeats(State(fail): State<Arc<AtomicBool>>, request: Request, next: Next) -> Response {
+    if fail.load(Ordering::SeqCst) && request.uri().path().ends_with("/Heartbeat") {
+        return tonic::Status::unavailable("no majority").into_http();
+    }
+    next.run(request).await
 }
 
 /// Waits until a condition holds.
