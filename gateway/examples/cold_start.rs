@@ -162,6 +162,7 @@ async fn select(
     let scope = Scope {
         catalogue_version: 0,
         for_rule: false,
+        for_grafana_rule: false,
         of: Some(Of::Blocks(BlockScope { ids: vec![meta.id.to_string()] })),
     };
     let request =

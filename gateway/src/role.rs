@@ -85,6 +85,7 @@ impl Gateway {
             deletes: Arc::default(),
             selects: permits(),
             rule_selects: permits(),
+            grafana_rule_selects: permits(),
             select_bytes_max: config.select_bytes_max,
             select_series_max: config.select_series_max,
             metrics,

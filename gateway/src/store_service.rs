@@ -20,7 +20,7 @@ use cluster::ControlState;
 use futures::{Stream, stream};
 use model::{BlockId, ErrorKind, IntervalAggregate, TimeRange};
 use promql::Engine;
-use proto::convert::forms_to_wire;
+use proto::convert::{forms_to_wire, reader_from_wire};
 use proto::error::status;
 use proto::selectors::matchers_from_wire;
 use proto::store::scope::Of;
@@ -31,7 +31,7 @@ use proto::store::{
     MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse, StringsResponse,
 };
 use selection::{ExternalLabels, FormReport, SelectOnlyStorage};
-use storage::ResolutionRange;
+use storage::{ReaderClass, ResolutionRange};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::{Request, Response, Status};
 
@@ -57,6 +57,7 @@ pub(crate) struct StoreService {
     pub(crate) selects: Arc<Semaphore>,
     /// Apart from `selects`, so that rules do not wait behind dashboards.
     pub(crate) rule_selects: Arc<Semaphore>,
+    pub(crate) grafana_rule_selects: Arc<Semaphore>,
     pub(crate) select_bytes_max: u64,
     pub(crate) select_series_max: usize,
     pub(crate) metrics: GatewayMetrics,
@@ -133,10 +134,13 @@ impl StoreService {
         BlockErrorMapper { catalogue: self.catalogue.clone() }
     }
 
-    async fn acquire_permit(&self, for_rule: bool) -> SelectPermit {
-        let permit =
-            Arc::clone(if for_rule { &self.rule_selects } else { &self.selects }).acquire_owned().await;
-        let permit = permit.expect("the semaphore is never closed");
+    async fn acquire_permit(&self, reader: ReaderClass) -> SelectPermit {
+        let permits = match reader {
+            ReaderClass::Dashboard => &self.selects,
+            ReaderClass::GrafanaRule => &self.grafana_rule_selects,
+            ReaderClass::Rule => &self.rule_selects,
+        };
+        let permit = Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed");
         self.metrics.selects_in_flight.inc();
         SelectPermit { metrics: self.metrics.clone(), _permit: permit }
     }
@@ -153,11 +157,11 @@ impl StoreService {
             series_max: self.choose_series_max(request.series_limit),
             bytes_max: self.select_bytes_max,
         };
-        let for_rule = request.scope.as_ref().is_some_and(|scope| scope.for_rule);
+        let reader = reader_from_wire(request.scope.as_ref());
         let requested = self.resolve_blocks(request.scope).await?;
-        let permit = self.acquire_permit(for_rule).await;
+        let permit = self.acquire_permit(reader).await;
         // The select's own byte limit is already checked; together, selects and queries share the process's memory.
-        let memory = self.engine.for_rules(for_rule).memory_up_to(u64::MAX);
+        let memory = self.engine.for_reader(reader).memory_up_to(u64::MAX);
         let SelectedSeries { series, mut memory } =
             selection.run(&self.blocks, &self.error_mapper(), requested, &memory).await?;
         self.metrics.series.inc_by(series.len() as u64);
@@ -174,7 +178,7 @@ impl StoreService {
         let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels, compares_forms } =
             request;
         let former = former_labels.into_iter().map(|label| (label.name, label.value));
-        let for_rule = scope.as_ref().is_some_and(|scope| scope.for_rule);
+        let reader = reader_from_wire(scope.as_ref());
         let forms = Arc::new(FormReport::new(compares_forms));
         let data = BlocksOfRequest {
             requested: self.resolve_blocks(scope).await?,
@@ -187,8 +191,8 @@ impl StoreService {
             series_max: self.choose_series_max(series_limit),
             bytes_max: self.select_bytes_max,
         };
-        let permit = self.acquire_permit(for_rule).await;
-        let engine = self.engine.for_rules(for_rule);
+        let permit = self.acquire_permit(reader).await;
+        let engine = self.engine.for_reader(reader);
         let frames = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
         let frames = frames.map_err(|error| status(error.kind(), error.to_string()))?;
         let frames =

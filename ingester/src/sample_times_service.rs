@@ -7,10 +7,11 @@ use model::TimeRange;
 use proto::selectors::selectors_from_wire;
 use proto::store::recent_samples_server::RecentSamples;
 use proto::store::{Consistency, SeriesTimes, ShardScope, TimesRequest, TimesResponse};
+use storage::ReaderClass;
 use tonic::{Request, Response, Status};
 
 use crate::store_service::StoreService;
-use crate::store_service::work::{HeadTask, Reader};
+use crate::store_service::work::{HeadTask, refuse_read};
 
 /// The most times of one series in a response.
 const TIMES_MAX: u32 = 64;
@@ -38,7 +39,7 @@ impl RecentSamples for SampleTimesService {
         };
         let work = move |head: &Head| head.sample_times(&selectors, filter);
         let found = HeadTask::for_all_samples(&read.head).run(work).await;
-        let found = found.map_err(|error| Reader::Other.refuse(&error))?;
+        let found = found.map_err(|error| refuse_read(ReaderClass::Dashboard, &error))?;
         Ok(Response::new(TimesResponse { series: found.into_iter().map(times_to_wire).collect() }))
     }
 }

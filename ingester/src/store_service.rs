@@ -22,7 +22,9 @@ use futures::{Stream, StreamExt};
 use head::SelectionCache;
 use model::{ErrorKind, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
 use promql::{Engine, QueryError};
-use proto::convert::{cardinality_to_wire, exemplars_to_wire, forms_to_wire, metadata_to_wire};
+use proto::convert::{
+    cardinality_to_wire, exemplars_to_wire, forms_to_wire, metadata_to_wire, reader_from_wire,
+};
 use proto::error::status;
 use proto::selectors::{matchers_from_wire, selectors_from_wire};
 use proto::store::scope::Of;
@@ -33,14 +35,14 @@ use proto::store::{
     MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse, Served, StringsResponse,
 };
 use selection::{ExternalLabels, FormReport, SelectOnlyStorage};
-use storage::QueryMemory;
+use storage::{QueryMemory, ReaderClass};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use self::lists::HeadListing;
 use self::select::HeadSelect;
-use self::work::{HeadTask, Reader, run_on_heads};
+use self::work::{HeadTask, refuse_read, run_on_heads};
 use crate::evaluate::HeadsOfRequest;
 use crate::limits::series_use::SeriesUse;
 use crate::reads::{HeadRead, ReadAdmission};
@@ -83,13 +85,13 @@ impl StoreService {
 
     /// Returns the memory of a read that is not evaluated here. It shares that of this process's queries; the limit of one query is
     /// the querier's to apply.
-    fn memory_for(&self, reader: Reader) -> QueryMemory {
-        self.engine.for_rules(reader == Reader::Rule).memory_up_to(u64::MAX)
+    fn memory_for(&self, reader: ReaderClass) -> QueryMemory {
+        self.engine.for_reader(reader).memory_up_to(u64::MAX)
     }
 
     /// Admits a request for a list.
     async fn begin_listing(&self, request: LabelsRequest) -> Result<HeadListing, Status> {
-        let reader = reader_of(request.scope.as_ref());
+        let reader = reader_from_wire(request.scope.as_ref());
         Ok(HeadListing {
             selectors: Arc::new(selectors_from_wire(&request.selectors).await?),
             selections: Arc::clone(&self.selections),
@@ -135,10 +137,6 @@ fn main_head_tasks(reads: &[HeadRead]) -> Vec<HeadTask> {
     reads.iter().map(|read| HeadTask::for_all_samples(&read.head)).collect()
 }
 
-fn reader_of(scope: Option<&Scope>) -> Reader {
-    if scope.is_some_and(|scope| scope.for_rule) { Reader::Rule } else { Reader::Other }
-}
-
 /// Wraps the frames of an evaluation in messages. There is at least one, and the last reports how the heads were read.
 fn build_messages(
     mut frames: Vec<Bytes>,
@@ -154,10 +152,10 @@ fn build_messages(
 }
 
 /// Returns the response to an evaluation that failed.
-fn refuse_evaluation(error: QueryError, reader: Reader) -> Status {
+fn refuse_evaluation(error: QueryError, reader: ReaderClass) -> Status {
     match error {
-        QueryError::Memory(error) => reader.refuse(&error.into()),
-        QueryError::Storage(error) => reader.refuse(&error),
+        QueryError::Memory(error) => refuse_read(reader, &error.into()),
+        QueryError::Storage(error) => refuse_read(reader, &error),
         error => status(error.kind(), error.to_string()),
     }
 }
@@ -182,7 +180,7 @@ impl Store for StoreService {
     async fn select(&self, request: Request<SelectRequest>) -> Result<Response<Self::SelectStream>, Status> {
         let request = request.into_inner();
         let matchers = matchers_from_wire(&request.matchers).await?;
-        let reader = reader_of(request.scope.as_ref());
+        let reader = reader_from_wire(request.scope.as_ref());
         let reads = self.admit_reads(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let heads = reads.iter().map(|read| read.heads(range)).collect::<Result<_, _>>()?;
@@ -209,8 +207,8 @@ impl Store for StoreService {
         let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels, compares_forms } =
             request.into_inner();
         let former = former_labels.into_iter().map(|label| (label.name, label.value));
-        let reader = reader_of(scope.as_ref());
-        let engine = self.engine.for_rules(reader == Reader::Rule);
+        let reader = reader_from_wire(scope.as_ref());
+        let engine = self.engine.for_reader(reader);
         let reads = Arc::new(self.admit_reads(scope).await?);
         let forms = Arc::new(FormReport::new(compares_forms));
         let data = HeadsOfRequest {
@@ -286,12 +284,12 @@ impl Store for StoreService {
         check_shard_map(&reads, TimestampMs::now())?;
         let entries_max = (request.entries_max as usize).min(CARDINALITY_ENTRIES_MAX);
         let mut cardinality = SeriesCardinality::default();
-        let memory = self.memory_for(Reader::Other);
+        let memory = self.memory_for(ReaderClass::Dashboard);
         let parts = run_on_heads(main_head_tasks(&reads), move |head| {
             let _reservation = memory.reserve(head.cardinality_bytes())?;
             Ok(head.cardinality(entries_max))
         });
-        for part in parts.await.map_err(|error| Reader::Other.refuse(&error))? {
+        for part in parts.await.map_err(|error| refuse_read(ReaderClass::Dashboard, &error))? {
             cardinality.merge(part);
         }
         cardinality.metrics.truncate(entries_max);
@@ -314,7 +312,7 @@ impl Store for StoreService {
             let shard = read.shard();
             let task = HeadTask::for_all_samples(&read.head);
             let part = task.run(move |head| Ok(series_use.respond(shard, head, values_max))).await;
-            let part = part.map_err(|error| Reader::Other.refuse(&error))?;
+            let part = part.map_err(|error| refuse_read(ReaderClass::Dashboard, &error))?;
             total.label = part.label;
             total.series += part.series;
             total.values.extend(part.values);
@@ -341,7 +339,7 @@ impl Store for StoreService {
         let reads = self.admit_reads(request.scope).await?;
         check_shard_map(&reads, range.end)?;
         let parts = run_on_heads(main_head_tasks(&reads), move |head| Ok(head.exemplars(&selectors, range)));
-        let parts = parts.await.map_err(|error| Reader::Other.refuse(&error))?;
+        let parts = parts.await.map_err(|error| refuse_read(ReaderClass::Dashboard, &error))?;
         let series: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
         // The response is a single message, so it is refused here with a remedy before gRPC refuses it without one.
         let bytes: usize = series.iter().map(estimate_wire_bytes).sum();

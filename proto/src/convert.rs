@@ -1,6 +1,7 @@
 //! Conversions between wire types and the model.
 
 use bytes::Bytes;
+use memory::ReaderClass;
 use model::cardinality::{DistinctValues, LabelCount, NameCount};
 use model::histogram::{CounterResetHint, HistogramSpan};
 use model::labels::LabelError;
@@ -11,6 +12,15 @@ use model::{
 
 use crate::prometheus::{BucketSpan, Histogram, histogram};
 use crate::{scrape, store};
+
+/// Returns who waits for a read.
+pub fn reader_from_wire(scope: Option<&store::Scope>) -> ReaderClass {
+    match scope {
+        Some(scope) if scope.for_rule => ReaderClass::Rule,
+        Some(scope) if scope.for_grafana_rule => ReaderClass::GrafanaRule,
+        _ => ReaderClass::Dashboard,
+    }
+}
 
 /// Converts label sets for a response; they share one allocation.
 pub fn label_sets_to_wire(sets: &[LabelSet]) -> Vec<Bytes> {

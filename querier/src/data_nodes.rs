@@ -38,7 +38,7 @@ use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{Scope, Served};
 use session::{ClusterSession, PeerPath};
-use storage::{MemoryError, StorageError};
+use storage::{MemoryError, ReaderClass, StorageError};
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -208,7 +208,13 @@ impl DataNodes {
 
 /// Returns the scope of a request of a view.
 pub(crate) fn request_scope(options: ViewOptions<'_>, of: Of) -> Scope {
-    Scope { catalogue_version: options.version, of: Some(of), for_rule: options.admission.is_for_rule() }
+    let reader = options.admission.reader();
+    Scope {
+        catalogue_version: options.version,
+        of: Some(of),
+        for_rule: reader == ReaderClass::Rule,
+        for_grafana_rule: reader == ReaderClass::GrafanaRule,
+    }
 }
 
 pub(crate) fn store_client(channel: Channel) -> StoreClient<Channel> {

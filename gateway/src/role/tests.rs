@@ -252,7 +252,12 @@ impl GatewayBench {
 
 fn scope(metas: &[&BlockMeta], version: u64) -> Option<Scope> {
     let ids = metas.iter().map(|meta| meta.id.to_string()).collect();
-    Some(Scope { catalogue_version: version, for_rule: false, of: Some(Of::Blocks(BlockScope { ids })) })
+    Some(Scope {
+        catalogue_version: version,
+        for_rule: false,
+        for_grafana_rule: false,
+        of: Some(Of::Blocks(BlockScope { ids })),
+    })
 }
 
 fn select_all(metas: &[&BlockMeta]) -> SelectRequest {
@@ -376,6 +381,7 @@ async fn requests_that_cannot_be_answered_say_why() {
     let shard = Scope {
         catalogue_version: 0,
         for_rule: false,
+        for_grafana_rule: false,
         of: Some(Of::Shard(ShardScope { shard: 1, ..ShardScope::default() })),
     };
     check(
@@ -387,6 +393,7 @@ async fn requests_that_cannot_be_answered_say_why() {
     let id = Scope {
         catalogue_version: 0,
         for_rule: false,
+        for_grafana_rule: false,
         of: Some(Of::Blocks(BlockScope { ids: vec!["x".into()] })),
     };
     check(SelectRequest { scope: Some(id), ..Default::default() }, Code::InvalidArgument, "\"x\"").await;

@@ -7,6 +7,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use model::{ErrorKind, LabelSet, Matcher, SortRange, TimeRange};
 use parking_lot::Mutex;
 use proto::connect::MESSAGE_BYTES_MAX;
+use proto::convert::reader_from_wire;
 use proto::error::status;
 use proto::selectors::selectors_from_wire;
 use proto::store::{LabelsRequest, SeriesResponse, StringsResponse};
@@ -120,14 +121,14 @@ impl StoreService {
         request: LabelsRequest,
         kind: &ListKind<T>,
     ) -> Result<(Vec<T>, MemoryReservation), Status> {
-        let is_for_rule = request.scope.as_ref().is_some_and(|scope| scope.for_rule);
+        let reader = reader_from_wire(request.scope.as_ref());
         let query = Arc::new(LabelQuery {
             selectors: selectors_from_wire(&request.selectors).await?,
             range: TimeRange::from_ms(request.start_ms, request.end_ms),
             limit: if request.limit == 0 { usize::MAX } else { request.limit as usize },
             name: request.name,
             // The limit of one query is the querier's to apply.
-            memory: self.engine.for_rules(is_for_rule).memory_up_to(u64::MAX),
+            memory: self.engine.for_reader(reader).memory_up_to(u64::MAX),
         });
         let mut requested = self.resolve_blocks(request.scope).await?;
         requested.retain(|requested| query.may_match(&requested.meta.sort_range));

@@ -9,11 +9,11 @@ use model::{ErrorKind, Matcher, TimeRange};
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::store::{ListForm, SeriesResponse, StringsResponse};
 use service::WorkSize;
-use storage::{MemoryReservation, QueryMemory, StorageError};
+use storage::{MemoryReservation, QueryMemory, ReaderClass, StorageError};
 use tonic::Status;
 
 use super::collect_served;
-use super::work::{HeadTask, Reader, run_on_heads};
+use super::work::{HeadTask, refuse_read, run_on_heads};
 use crate::reads::HeadRead;
 
 /// The most entries of lists that are merged on an async thread.
@@ -34,7 +34,7 @@ pub(super) struct HeadListing {
     pub(super) limit: Option<usize>,
     pub(super) form: ListForm,
     pub(super) memory: QueryMemory,
-    pub(super) reader: Reader,
+    pub(super) reader: ReaderClass,
 }
 
 impl HeadListing {
@@ -45,7 +45,7 @@ impl HeadListing {
         let tasks = self.plan_tasks(|head| head.lists_quickly(None, &self.selectors))?;
         let names =
             self.merge_lists(tasks, String::len, move |head, _| head.label_names(&selectors, range, limit));
-        let (names, _memory) = names.await.map_err(|error| self.reader.refuse(&error))?;
+        let (names, _memory) = names.await.map_err(|error| refuse_read(self.reader, &error))?;
         Ok(StringsResponse::new(&names, self.form, collect_served(&self.reads)))
     }
 
@@ -58,7 +58,7 @@ impl HeadListing {
         let values = self.merge_lists(tasks, String::len, move |head, memory| {
             selections.label_values(head, &name, &selectors, range, limit, memory)
         });
-        let (values, _memory) = values.await.map_err(|error| self.reader.refuse(&error))?;
+        let (values, _memory) = values.await.map_err(|error| refuse_read(self.reader, &error))?;
         Ok(StringsResponse::new(&values, self.form, collect_served(&self.reads)))
     }
 
@@ -79,7 +79,7 @@ impl HeadListing {
                 Ok(sets)
             },
         );
-        let (series, _memory) = series.await.map_err(|error| self.reader.refuse(&error))?;
+        let (series, _memory) = series.await.map_err(|error| refuse_read(self.reader, &error))?;
         Ok(SeriesResponse::new(&series, self.form, collect_served(&self.reads)))
     }
 
@@ -95,7 +95,7 @@ impl HeadListing {
         let last = stream::once(async move {
             Ok(SeriesResponse { served: collect_served(&reads), ..SeriesResponse::default() })
         });
-        Ok(lists.try_flatten().map_err(move |error| reader.refuse(&error)).chain(last))
+        Ok(lists.try_flatten().map_err(move |error| refuse_read(reader, &error)).chain(last))
     }
 
     /// Returns the function that begins the list of one head's series.

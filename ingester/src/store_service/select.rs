@@ -8,11 +8,11 @@ use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use proto::frame::FrameBuilder;
 use proto::store::SelectFrame;
 use service::WorkSize;
-use storage::{QueryMemory, StorageError};
+use storage::{QueryMemory, ReaderClass, StorageError};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use super::work::{HEADS_IN_FLIGHT_MAX, HeadTask, Reader};
+use super::work::{HEADS_IN_FLIGHT_MAX, HeadTask, refuse_read};
 use crate::reads::HeadRead;
 
 /// How many bytes a frame gathers before it is sent.
@@ -27,7 +27,7 @@ pub(super) struct HeadSelect {
     /// The most series of one head.
     pub(super) limit: usize,
     pub(super) memory: QueryMemory,
-    pub(super) reader: Reader,
+    pub(super) reader: ReaderClass,
     pub(super) frames: mpsc::Sender<Result<SelectFrame, Status>>,
 }
 
@@ -45,7 +45,7 @@ impl HeadSelect {
 
     async fn send_shard(&self, heads: Vec<(Arc<Head>, TimestampMs)>) -> Result<(), Status> {
         for (head, from_ms) in heads {
-            self.send_head(head, from_ms).await.map_err(|error| self.reader.refuse(&error))?;
+            self.send_head(head, from_ms).await.map_err(|error| refuse_read(self.reader, &error))?;
         }
         Ok(())
     }

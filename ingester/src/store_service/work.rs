@@ -7,7 +7,7 @@ use head::{Head, HeadError};
 use model::{ErrorKind, TimestampMs};
 use proto::error::{memory_short, status};
 use service::WorkSize;
-use storage::{MemoryError, StorageError};
+use storage::{MemoryError, ReaderClass, StorageError};
 use tonic::Status;
 
 /// How many heads one request reads at a time.
@@ -74,22 +74,13 @@ pub(crate) async fn run_on_heads<T: Send + 'static>(
     futures::stream::iter(runs).buffered(HEADS_IN_FLIGHT_MAX).try_collect().await
 }
 
-/// Who waits for a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reader {
-    Rule,
-    Other,
-}
-
-impl Reader {
-    /// Returns the response to a read that failed.
-    pub(crate) fn refuse(self, error: &StorageError) -> Status {
-        let is_memory_short = error.kind == ErrorKind::Unavailable && MemoryError::caused(error);
-        match self {
-            // The replicas hold the same heads, so a read that is too much for one would next fill the memory of the others.
-            Self::Other if is_memory_short => memory_short(format!("an ingester refused the read: {error}")),
-            // An alert may depend on a rule, so its querier asks the other replicas too.
-            Self::Rule | Self::Other => status(error.kind, error.to_string()),
-        }
+/// Returns the response to a read that failed.
+pub(crate) fn refuse_read(reader: ReaderClass, error: &StorageError) -> Status {
+    let is_memory_short = error.kind == ErrorKind::Unavailable && MemoryError::caused(error);
+    // The replicas hold the same heads, so a read that is too much for one would next fill the memory of the others. But an alert may
+    // depend on a rule, so its querier asks them all the same.
+    if is_memory_short && reader == ReaderClass::Dashboard {
+        return memory_short(format!("an ingester refused the read: {error}"));
     }
+    status(error.kind, error.to_string())
 }

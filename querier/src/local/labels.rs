@@ -135,7 +135,7 @@ impl ClusterView {
         call: ListCall<'_>,
         base: LabelsRequest,
     ) -> Result<PartResponses<PeerList>, StorageError> {
-        let memory = self.engine.for_rules(self.admission.is_for_rule()).query_memory();
+        let memory = self.engine.for_reader(self.admission.reader()).query_memory();
         let range = TimeRange::from_ms(base.start_ms, base.end_ms);
         let mut plan = self.plan(range)?;
         let missing = late::add_heads(self, &mut plan, range).await?;

@@ -142,7 +142,7 @@ impl FragmentEvaluator for OwnSource {
         _needed: TimeRange,
         _memory: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
-        let engine = self.engine.for_rules(self.view.admission.is_for_rule());
+        let engine = self.engine.for_reader(self.view.admission.reader());
         let frames = engine.evaluate_fragment(Arc::new(self.view.clone()), &fragment).await;
         let frames = frames
             .map_err(|error| StorageError::from_reason(error.kind(), ErrorReason::from_cause(error)))?;

@@ -37,6 +37,8 @@ pub trait MemoryCache: Send + Sync {
 pub(crate) enum MemoryPriority {
     /// Dashboards and other reads that a person can repeat.
     Low,
+    /// Grafana's alert rules.
+    Medium,
     /// Rules and incoming requests: refusing them delays an alert or a sample.
     High,
 }
@@ -46,6 +48,7 @@ impl MemoryPriority {
     const fn ceiling_percent(self) -> u64 {
         match self {
             Self::Low => 75,
+            Self::Medium => 82,
             Self::High => 85,
         }
     }
@@ -296,7 +299,7 @@ impl fmt::Debug for MemoryAccount {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{MemoryError, MemoryPool, RequestMemoryError, RequestPool};
+    use crate::{MemoryError, MemoryPool, ReaderClass, RequestMemoryError, RequestPool};
 
     /// Returns an account of 100,000 bytes, and its allocator's figure.
     fn account(allocated_bytes: u64) -> (Arc<MemoryAccount>, Arc<AtomicU64>) {
@@ -313,16 +316,27 @@ mod tests {
         let dashboard = queries.query(u64::MAX).reserve(15_000).unwrap();
         assert!(matches!(queries.query(u64::MAX).reserve(1000), Err(MemoryError::Shortage(_))));
         assert_eq!(queries.used(), 15_000, "a refusal takes nothing");
-        let rule = queries.rule_query(u64::MAX).reserve(4000).unwrap();
+        let rule = queries.query_for(ReaderClass::Rule, u64::MAX, None).reserve(4000).unwrap();
         let push = requests.request();
         push.reserve(6000).unwrap();
         assert!(matches!(push.reserve(1), Err(RequestMemoryError::Shortage(_))), "outside its pool too");
-        assert!(queries.rule_query(u64::MAX).reserve(1000).is_err());
+        assert!(queries.query_for(ReaderClass::Rule, u64::MAX, None).reserve(1000).is_err());
         requests.request().reserve(300).unwrap();
         queries.query(u64::MAX).reserve(300).unwrap();
         drop((dashboard, rule, push));
         let usage = account.usage();
         assert_eq!((usage.reserved_bytes, usage.used_bytes, usage.refusals), (0, 60_000, 3));
+    }
+
+    #[test]
+    fn grafanas_rules_give_way_after_dashboards_and_before_rules() {
+        let (account, _) = account(75_000);
+        let queries = MemoryPool::within(40_000, &account);
+        let reserve = |reader, bytes| queries.query_for(reader, u64::MAX, None).reserve(bytes);
+        assert!(reserve(ReaderClass::Dashboard, 1000).is_err());
+        let _grafana = reserve(ReaderClass::GrafanaRule, 7000).unwrap();
+        assert!(reserve(ReaderClass::GrafanaRule, 1000).is_err());
+        reserve(ReaderClass::Rule, 3000).unwrap();
     }
 
     /// A cache that is all of its process's allocated memory.
@@ -387,14 +401,14 @@ mod tests {
     fn a_build_waits_for_running_queries_and_keeps_new_ones_out() {
         let (account, _) = account(60_000);
         let queries = MemoryPool::within(40_000, &account);
-        let rule = queries.rule_query(u64::MAX).reserve(20_000).unwrap();
+        let rule = queries.query_for(ReaderClass::Rule, u64::MAX, None).reserve(20_000).unwrap();
         let build = account.reserve_with_priority(20_000);
         assert!(!build.is_available());
         drop(rule);
-        assert!(queries.rule_query(u64::MAX).reserve(20_000).is_err());
+        assert!(queries.query_for(ReaderClass::Rule, u64::MAX, None).reserve(20_000).is_err());
         assert!(build.is_available());
         drop(build);
-        queries.rule_query(u64::MAX).reserve(20_000).unwrap();
+        queries.query_for(ReaderClass::Rule, u64::MAX, None).reserve(20_000).unwrap();
     }
 
     #[test]

@@ -8,5 +8,5 @@ mod query;
 mod request;
 
 pub use account::{MemoryAccount, MemoryCache, MemoryShortage, MemoryUsage, PriorityReservation};
-pub use query::{MemoryError, MemoryPool, MemoryReservation, QueryMemory, TenantMemory};
+pub use query::{MemoryError, MemoryPool, MemoryReservation, QueryMemory, ReaderClass, TenantMemory};
 pub use request::{GrowingReservation, RequestMemory, RequestMemoryError, RequestPool, RequestPoolUsage};

@@ -6,7 +6,7 @@
 //! counted: the fixed cost of a query, and the few buffers of the transport.
 //!
 //! The last part of the pool (`SMALL_QUERY_SHARE`) is for queries that hold little, so that a few big ones cannot make
-//! every small one fail. Rules may exceed the pool by `RULES_SHARE`, so that no other query can take their memory.
+//! every small one fail. Rules may exceed the pool by `RULES_SHARE`, so that no dashboard can take their memory.
 
 use std::mem::size_of;
 use std::sync::Arc;
@@ -22,6 +22,19 @@ const SMALL_QUERY_BYTES: u64 = 16 << 20;
 const SMALL_QUERY_SHARE: u64 = 8;
 /// What only rules may use beyond the pool: one in this many of its bytes.
 const RULES_SHARE: u64 = 4;
+/// Grafana's alert rules may use half of that.
+const GRAFANA_RULES_SHARE: u64 = 2 * RULES_SHARE;
+
+/// Who waits for a query. Each class has its own permits in queriers and gateways, and the later ones get memory for longer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReaderClass {
+    /// A dashboard, or any other read that a person can repeat.
+    Dashboard,
+    /// An alert rule of Grafana. Any client can claim to be one, so it cannot take all that rules have.
+    GrafanaRule,
+    /// A rule of a ruler.
+    Rule,
+}
 
 /// Why bytes are refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -122,29 +135,24 @@ impl MemoryPool {
 
     /// Begins a query that may hold this many bytes.
     pub fn query(self: &Arc<Self>, bytes_max: u64) -> QueryMemory {
-        self.tenant_query(bytes_max, None)
+        self.query_for(ReaderClass::Dashboard, bytes_max, None)
     }
 
-    /// Begins a query whose bytes count for a tenant too.
-    pub fn tenant_query(self: &Arc<Self>, bytes_max: u64, tenant: Option<TenantMemory>) -> QueryMemory {
-        self.begin(bytes_max, MemoryPriority::Low, tenant)
-    }
-
-    /// Begins the query of a rule that may hold this many bytes.
-    pub fn rule_query(self: &Arc<Self>, bytes_max: u64) -> QueryMemory {
-        self.begin(bytes_max, MemoryPriority::High, None)
-    }
-
-    fn begin(
+    /// Begins the query of a reader. Its bytes count for the tenant too, unless it is a rule's.
+    pub fn query_for(
         self: &Arc<Self>,
+        reader: ReaderClass,
         bytes_max: u64,
-        priority: MemoryPriority,
         tenant: Option<TenantMemory>,
     ) -> QueryMemory {
-        let pool_bytes_max = match priority {
-            MemoryPriority::Low => self.bytes_max,
-            MemoryPriority::High => self.bytes_max.saturating_add(self.bytes_max / RULES_SHARE),
+        let (priority, extra_bytes, tenant) = match reader {
+            ReaderClass::Dashboard => (MemoryPriority::Low, 0, tenant),
+            ReaderClass::GrafanaRule => {
+                (MemoryPriority::Medium, self.bytes_max / GRAFANA_RULES_SHARE, tenant)
+            }
+            ReaderClass::Rule => (MemoryPriority::High, self.bytes_max / RULES_SHARE, None),
         };
+        let pool_bytes_max = self.bytes_max.saturating_add(extra_bytes);
         let counts = QueryCounters {
             bytes_max,
             priority,
@@ -363,8 +371,9 @@ mod tests {
         let pool = MemoryPool::new(1000);
         let _dashboard = pool.query(1000).reserve(1000).expect("the pool is empty");
         assert!(pool.query(1000).reserve(1).is_err());
-        let _rule = pool.rule_query(1000).reserve(250).expect("a quarter more is for rules");
-        assert!(pool.rule_query(1000).reserve(1).is_err());
+        let _rule =
+            pool.query_for(ReaderClass::Rule, 1000, None).reserve(250).expect("a quarter more is for rules");
+        assert!(pool.query_for(ReaderClass::Rule, 1000, None).reserve(1).is_err());
     }
 
     #[test]

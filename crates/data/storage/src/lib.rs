@@ -23,8 +23,8 @@ pub use changes::{DataChanges, DataMark, ShardMark};
 pub use error::StorageError;
 pub use memory::{
     GrowingReservation, MemoryAccount, MemoryCache, MemoryError, MemoryPool, MemoryReservation,
-    PriorityReservation, QueryMemory, RequestMemory, RequestMemoryError, RequestPool, RequestPoolUsage,
-    TenantMemory,
+    PriorityReservation, QueryMemory, ReaderClass, RequestMemory, RequestMemoryError, RequestPool,
+    RequestPoolUsage, TenantMemory,
 };
 pub use model::Samples;
 pub use pushdown::{Boundary, ClusterLabels, FragmentEvaluator, FragmentResult, SeriesPartition};

@@ -25,7 +25,7 @@ use access::Caller;
 use model::TimestampMs;
 use parking_lot::Mutex;
 use promql::{Engine, QueryOptions, QueryResult};
-use storage::{QueryMemory, Queryable};
+use storage::{QueryMemory, Queryable, ReaderClass};
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field, info_span};
 use usage::UsageLog;
@@ -66,7 +66,7 @@ pub struct Queries {
     /// Apart from `gate`, so that a dashboard's slow queries do not block the editor's completion.
     label_gate: Arc<QueryGate>,
     rule_gate: Arc<QueryGate>,
-    /// For Grafana's alerts. Any client can claim to be one, so they get none of the permits or memory of rules.
+    /// For Grafana's alerts. Any client can claim to be one, so they get none of the permits of rules.
     alert_gate: Arc<QueryGate>,
     blocks: Arc<BlockList>,
     active: Mutex<RunningQueries>,
@@ -93,10 +93,10 @@ impl Queries {
     /// Creates an empty list.
     pub fn new(ports: QueryPorts) -> Self {
         Self {
-            gate: QueryGate::new(&ports.limits, false),
-            label_gate: QueryGate::new(&ports.limits, false),
-            rule_gate: QueryGate::new(&ports.limits, true),
-            alert_gate: QueryGate::new(&ports.limits, false),
+            gate: QueryGate::new(&ports.limits, ReaderClass::Dashboard),
+            label_gate: QueryGate::new(&ports.limits, ReaderClass::Dashboard),
+            rule_gate: QueryGate::new(&ports.limits, ReaderClass::Rule),
+            alert_gate: QueryGate::new(&ports.limits, ReaderClass::GrafanaRule),
             ports,
             blocks: Arc::default(),
             active: Mutex::default(),
@@ -204,13 +204,11 @@ impl Queries {
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         let engine_timeout = self.engine().timeout();
         let timeout = options.timeout.unwrap_or(engine_timeout).min(engine_timeout);
-        let control = self
-            .engine()
-            .for_rules(gate.is_for_rules)
-            .for_tenant(scope.caller.memory())
-            .control(Some(timeout));
+        let control =
+            self.engine().for_reader(gate.reader).for_tenant(scope.caller.memory()).control(Some(timeout));
         let mut tracked = self.track(&scope.caller, request, control);
-        let response = match self.blocks.check(request.text, &scope.caller, gate.is_for_rules) {
+        let response = match self.blocks.check(request.text, &scope.caller, gate.reader == ReaderClass::Rule)
+        {
             Ok(()) => {
                 let context = QueryContext::new(gate, scope, tracked.began, timeout);
                 self.run_attempts(&mut tracked, context, views, request, options).await

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use model::{TenantScope, TimestampMs};
 use parking_lot::RwLock;
-use storage::{MemoryPool, QueryMemory, Queryable, TenantMemory};
+use storage::{MemoryPool, QueryMemory, Queryable, ReaderClass, TenantMemory};
 
 use crate::control::QueryControl;
 use crate::error::QueryError;
@@ -51,8 +51,8 @@ pub struct Engine {
     pub(crate) cost: Arc<RwLock<CostLimits>>,
     pub(crate) results: Arc<ResultCache>,
     pub(crate) summaries: Arc<SummaryCache>,
-    /// Whether queries may use the memory that is reserved for rules.
-    pub(crate) is_for_rules: bool,
+    /// Decides how much of the memory its queries may use.
+    pub(crate) reader: ReaderClass,
     pub(crate) tenant_memory: Option<TenantMemory>,
     pub(crate) observer: Option<SelectObserver>,
 }
@@ -69,7 +69,7 @@ impl Engine {
             cost: Arc::default(),
             results,
             summaries,
-            is_for_rules: false,
+            reader: ReaderClass::Dashboard,
             tenant_memory: None,
             observer: None,
         }
@@ -84,9 +84,9 @@ impl Engine {
         Self { memory, ..self }
     }
 
-    /// Returns this engine for the queries of rules, or for all others.
-    pub fn for_rules(&self, is_for_rules: bool) -> Self {
-        Self { is_for_rules, ..self.clone() }
+    /// Returns this engine for the queries of a class of readers.
+    pub fn for_reader(&self, reader: ReaderClass) -> Self {
+        Self { reader, ..self.clone() }
     }
 
     /// Returns this engine for queries whose memory counts for a tenant too.
@@ -126,11 +126,7 @@ impl Engine {
 
     /// Returns a memory budget with a limit of the caller's.
     pub fn memory_up_to(&self, bytes_max: u64) -> QueryMemory {
-        if self.is_for_rules {
-            self.memory.rule_query(bytes_max)
-        } else {
-            self.memory.tenant_query(bytes_max, self.tenant_memory.clone())
-        }
+        self.memory.query_for(self.reader, bytes_max, self.tenant_memory.clone())
     }
 
     /// Returns the memory of all queries of the engine.

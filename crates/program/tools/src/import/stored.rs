@@ -238,7 +238,12 @@ fn head_request(
         ..ShardScope::default()
     };
     SelectRequest {
-        scope: Some(Scope { catalogue_version: state.version, of: Some(Of::Shard(scope)), for_rule: false }),
+        scope: Some(Scope {
+            catalogue_version: state.version,
+            of: Some(Of::Shard(scope)),
+            for_rule: false,
+            for_grafana_rule: false,
+        }),
         matchers: matchers_to_wire(matchers),
         start_ms: range.start.0,
         end_ms: range.end.0,

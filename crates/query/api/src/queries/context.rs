@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use model::ErrorKind;
 use parking_lot::Mutex;
-use storage::StorageError;
+use storage::{ReaderClass, StorageError};
 use tokio::time::Instant;
 
 use super::fair_semaphore::QueueOptions;
@@ -113,9 +113,9 @@ impl QueryAdmission {
     /// For reads that pass no gate: those of status pages, and a querier's own.
     pub const EXEMPT: Self = Self(None);
 
-    /// Returns whether the query is a rule's.
-    pub fn is_for_rule(&self) -> bool {
-        self.0.as_ref().is_some_and(|permit| permit.gate.is_for_rules)
+    /// Returns who waits for the query.
+    pub fn reader(&self) -> ReaderClass {
+        self.0.as_ref().map_or(ReaderClass::Dashboard, |permit| permit.gate.reader)
     }
 
     /// Moves the query to the lane of those that need this source too. Call it before waiting for the source.
@@ -144,7 +144,7 @@ mod tests {
     use crate::{Completeness, QueryLimits};
 
     fn gate_for_one() -> Arc<QueryGate> {
-        QueryGate::new(&QueryLimits { concurrency_max: 1, ..QueryLimits::default() }, false)
+        QueryGate::new(&QueryLimits { concurrency_max: 1, ..QueryLimits::default() }, ReaderClass::Dashboard)
     }
 
     fn admitted(gate: &Arc<QueryGate>) -> QueryContext {

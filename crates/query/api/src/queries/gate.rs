@@ -12,6 +12,7 @@ use std::time::Duration;
 use access::{Caller, TenantLimit};
 use model::time::format_duration_ms;
 use parking_lot::Mutex;
+use storage::ReaderClass;
 use tokio::time::Instant;
 
 use super::fair_semaphore::{FairSemaphore, NoPermit, Permit, QueueOptions};
@@ -63,14 +64,14 @@ pub(super) struct QueryGate {
     /// Limits all remote lanes together, and each tenant over all of them.
     remote: Arc<FairSemaphore>,
     limits: QueryLimits,
-    pub(super) is_for_rules: bool,
+    pub(super) reader: ReaderClass,
 }
 
 impl QueryGate {
-    pub(super) fn new(limits: &QueryLimits, is_for_rules: bool) -> Arc<Self> {
+    pub(super) fn new(limits: &QueryLimits, reader: ReaderClass) -> Arc<Self> {
         let remote =
             FairSemaphore::new(limits.concurrency_max.saturating_mul(FULL_LANES_MAX), limits.queued_max);
-        Arc::new(Self { lanes: Mutex::default(), remote, limits: limits.clone(), is_for_rules })
+        Arc::new(Self { lanes: Mutex::default(), remote, limits: limits.clone(), reader })
     }
 
     fn semaphore(&self, lane: &GateLane) -> Arc<FairSemaphore> {

@@ -84,6 +84,16 @@ async fn alerts_of_grafana_have_places_of_their_own() {
 }
 
 #[tokio::test]
+async fn alerts_of_grafana_get_memory_when_dashboards_have_taken_theirs() {
+    let config = EngineConfig { memory_bytes_total_max: 8 << 20, ..EngineConfig::default() };
+    let (routes, queries) = limited_routes(Memory::new(), Arc::default(), config, QueryLimits::default());
+    let _dashboards = queries.engine().query_memory().reserve(8 << 20).expect("the pool is empty");
+    assert_eq!(get(&routes, "query?query=up").await.0, 503);
+    let request = Request::get("/api/v1/query?query=up").header("FromAlert", "true");
+    assert_eq!(ask(&routes, request.body(Body::empty()).expect("a sound request")).await.0, 200);
+}
+
+#[tokio::test]
 async fn a_permit_is_free_when_its_caller_goes_away() {
     let (routes, counts) = hanging(1, 9);
     let mut gone = get(&routes, "query?query=up").boxed_local();

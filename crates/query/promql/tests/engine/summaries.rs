@@ -180,8 +180,10 @@ async fn a_moment_without_memory_costs_no_summary() {
     for minute in 0..2 {
         samples_read(&engine, &data, query, 96 * HOUR_MS + minute * MINUTE_MS).await;
     }
-    let others =
-        engine.for_rules(true).memory_up_to(u64::MAX).reserve(engine.config().memory_bytes_total_max);
+    let others = engine
+        .for_reader(storage::ReaderClass::Rule)
+        .memory_up_to(u64::MAX)
+        .reserve(engine.config().memory_bytes_total_max);
     assert!(others.is_ok());
     let options = QueryOptions { use_cache: true, ..QueryOptions::default() };
     let refused = engine.instant(Arc::new(data.clone()), query, TimestampMs(97 * HOUR_MS), &options).await;
