@@ -1,13 +1,14 @@
 //! From a request to a response: parameters in, Prometheus's envelope out, compressed when the caller accepts gzip.
 //!
-//! Large results are written and compressed off the async threads. When the caller goes away, the handler's future is
-//! dropped, and the query with it.
+//! Large results are written and compressed off the async threads, and long arrays as the caller reads them (`response_body`).
+//! When the caller goes away, the handler's future is dropped, and the query with it.
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io::Write as _;
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use flate2::Compression;
@@ -15,6 +16,7 @@ use flate2::write::GzEncoder;
 use futures::future::BoxFuture;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, StatusCode};
+use response_body::{ResponseBody, compress_parts, stream_parts};
 use route_table::{Handlers, Reply, on};
 use serde::Serialize;
 
@@ -36,7 +38,7 @@ pub(crate) const BYTES_PER_ELEMENT: usize = 32;
 /// The request headers that choose the form of a response.
 pub(crate) const VARY: &str = "Accept, Accept-Encoding";
 
-type WriteData = Box<dyn FnOnce(&mut JsonWriter) + Send>;
+type WriteData = Box<dyn FnOnce(&mut JsonWriter) -> BoxFuture<'_, ()> + Send>;
 
 /// A handler of any type, so that the code around it is compiled once for all routes.
 type BoxedHandler = Arc<dyn Fn(Params) -> BoxFuture<'static, Result<ApiResponse, ApiError>> + Send + Sync>;
@@ -56,6 +58,14 @@ enum ResponseData {
 impl ApiResponse {
     /// Creates a response from a closure that writes its `data`; `weight` is about how many elements that has.
     pub(crate) fn new(weight: usize, write: impl FnOnce(&mut JsonWriter) + Send + 'static) -> Self {
+        Self::in_parts(weight, move |json| Box::pin(async move { write(json) }))
+    }
+
+    /// Creates a response whose `data` may be too large to hold as text. `write` awaits only [`JsonWriter::long_array`].
+    pub(crate) fn in_parts(
+        weight: usize,
+        write: impl FnOnce(&mut JsonWriter) -> BoxFuture<'_, ()> + Send + 'static,
+    ) -> Self {
         let data = ResponseData::Json { weight, write: Box::new(write) };
         Self { data, warnings: Vec::new(), infos: Vec::new() }
     }
@@ -91,14 +101,18 @@ impl ApiResponse {
     }
 }
 
-fn envelope(weight: usize, write: WriteData, warnings: &[String], infos: &[String]) -> Vec<u8> {
-    let mut json = JsonWriter::with_capacity(256 + weight * BYTES_PER_ELEMENT);
+async fn write_envelope(
+    mut json: JsonWriter,
+    write: WriteData,
+    warnings: Vec<String>,
+    infos: Vec<String>,
+) -> Vec<u8> {
     json.raw("{\"status\":\"success\",\"data\":");
-    write(&mut json);
+    write(&mut json).await;
     for (key, notices) in [("warnings", warnings), ("infos", infos)] {
         if !notices.is_empty() {
             json.key(1, key);
-            json.texts(notices);
+            json.texts(&notices);
         }
     }
     json.raw("}");
@@ -185,8 +199,18 @@ async fn respond(reply: ApiResponse, takes_gzip: bool) -> Response {
         }
     };
     let encode = move || {
-        let body = envelope(weight, write, &warnings, &infos);
-        if takes_gzip && body.len() >= GZIP_BYTES_MIN { (compress(&body), true) } else { (body, false) }
+        let body = ResponseBody::begin(|sender| {
+            let json = JsonWriter::for_response(256 + weight * BYTES_PER_ELEMENT, sender);
+            write_envelope(json, write, warnings, infos)
+        });
+        match body {
+            ResponseBody::Whole(body) if takes_gzip && body.len() >= GZIP_BYTES_MIN => {
+                (Body::from(compress(&body)), true)
+            }
+            ResponseBody::Whole(body) => (Body::from(body), false),
+            ResponseBody::Parts(parts) if takes_gzip => (stream_parts(compress_parts(parts)), true),
+            ResponseBody::Parts(parts) => (stream_parts(parts), false),
+        }
     };
     let encoded =
         if weight <= INLINE_WEIGHT_MAX { Ok(encode()) } else { tokio::task::spawn_blocking(encode).await };
@@ -226,7 +250,7 @@ pub(crate) fn refuse(error: &ApiError) -> Response {
     json_response(status, json.finish())
 }
 
-fn json_response(status: StatusCode, body: Vec<u8>) -> Response {
+fn json_response(status: StatusCode, body: impl Into<Body>) -> Response {
     let mut response = Response::new(body.into());
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));

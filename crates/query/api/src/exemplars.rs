@@ -27,8 +27,10 @@ pub(crate) async fn exemplars(api: Arc<QueryApi>, params: Params) -> Result<ApiR
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.exemplars(&request).await?);
     let LabelResponse { values, warnings } = api.queries.read(read_scope(&params), run).await?;
     let weight = values.iter().map(|series| 4 + series.exemplars.len() * 4).sum();
-    Ok(ApiResponse::new(weight, move |json| json.array(&values, write_series))
-        .with_notices(warnings, Vec::new()))
+    Ok(ApiResponse::in_parts(weight, move |json| {
+        Box::pin(async move { json.long_array(&values, write_series).await })
+    })
+    .with_notices(warnings, Vec::new()))
 }
 
 fn write_series(json: &mut JsonWriter, series: &SeriesExemplars) {

@@ -10,6 +10,7 @@ mod histogram;
 use std::time::Duration;
 
 use model::{LabelSet, TimestampMs};
+use response_body::{PART_BYTES, PartSender};
 use serde::Serialize;
 
 pub(crate) use histogram::write_histogram;
@@ -18,6 +19,8 @@ pub(crate) use histogram::write_histogram;
 #[derive(Default)]
 pub(crate) struct JsonWriter {
     bytes: Vec<u8>,
+    /// Takes the bytes of long arrays; without it, all bytes stay here.
+    sender: Option<PartSender>,
 }
 
 /// Counts the bytes that need an escape within a text. Counting in single bytes lets the processor compare many at a time.
@@ -30,10 +33,22 @@ fn escaped_bytes(bytes: &[u8]) -> usize {
 impl JsonWriter {
     /// Creates a writer with room for this many bytes.
     pub(crate) fn with_capacity(bytes: usize) -> Self {
-        Self { bytes: Vec::with_capacity(bytes) }
+        Self { bytes: Vec::with_capacity(bytes), sender: None }
     }
 
-    /// Returns the written bytes.
+    /// Creates the writer of a response that has about this many bytes.
+    pub(crate) fn for_response(bytes: usize, sender: PartSender) -> Self {
+        Self { bytes: Vec::with_capacity(bytes.min(2 * PART_BYTES)), sender: Some(sender) }
+    }
+
+    /// Sends what is written if it fills a part of the response.
+    async fn send_if_full(&mut self) {
+        if let Some(sender) = &self.sender {
+            sender.send_if_full(&mut self.bytes).await;
+        }
+    }
+
+    /// Returns the written bytes that were not sent.
     pub(crate) fn finish(self) -> Vec<u8> {
         self.bytes
     }
@@ -199,12 +214,27 @@ impl JsonWriter {
         self.raw("]");
     }
 
+    /// Writes an array of any length, which is sent in parts.
+    pub(crate) async fn long_array<T>(&mut self, items: &[T], write: impl Fn(&mut Self, &T)) {
+        self.raw("[");
+        for (at, item) in items.iter().enumerate() {
+            self.comma(at);
+            write(self, item);
+            // Checked here too, so that a point costs no future.
+            if self.bytes.len() >= PART_BYTES {
+                self.send_if_full().await;
+            }
+        }
+        self.raw("]");
+    }
+
     /// Writes an array of texts.
     pub(crate) fn texts(&mut self, texts: &[String]) {
         self.array(texts, |json, text| json.text(text));
     }
 
-    fn comma(&mut self, at: usize) {
+    /// Writes the comma before each element but the first (`at` 0).
+    pub(crate) fn comma(&mut self, at: usize) {
         if at > 0 {
             self.bytes.push(b',');
         }

@@ -9,6 +9,7 @@ use storage::{LabelRequest, LabelResponse};
 use crate::ApiError;
 use crate::endpoint::{ApiResponse, BYTES_PER_ELEMENT};
 use crate::escape::unescape;
+use crate::json_writer::JsonWriter;
 use crate::params::Params;
 use crate::query::read_scope;
 use crate::query_api::QueryApi;
@@ -44,8 +45,8 @@ pub(crate) async fn series(api: Arc<QueryApi>, params: Params) -> Result<ApiResp
     let found = api.queries.read(read_scope(&params), run).await?;
     // Quotes and punctuation add less than half to the stored form of usual labels.
     let bytes: usize = found.values.iter().map(|labels| labels.as_bytes().len() * 3 / 2).sum();
-    let response = ApiResponse::new(bytes / BYTES_PER_ELEMENT, move |json| {
-        json.array(&found.values, |json, labels| json.labels(labels));
+    let response = ApiResponse::in_parts(bytes / BYTES_PER_ELEMENT, move |json| {
+        Box::pin(async move { json.long_array(&found.values, JsonWriter::labels).await })
     });
     Ok(response.with_notices(found.warnings, Vec::new()))
 }
@@ -105,5 +106,8 @@ async fn request(api: &QueryApi, params: &Params) -> Result<LabelRequest, ApiErr
 
 fn texts(found: LabelResponse<String>) -> ApiResponse {
     let LabelResponse { values, warnings } = found;
-    ApiResponse::new(values.len(), move |json| json.texts(&values)).with_notices(warnings, Vec::new())
+    let response = ApiResponse::in_parts(values.len(), move |json| {
+        Box::pin(async move { json.long_array(&values, |json, text| json.text(text)).await })
+    });
+    response.with_notices(warnings, Vec::new())
 }

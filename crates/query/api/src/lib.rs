@@ -47,7 +47,6 @@ mod search;
 pub mod sources;
 mod status;
 mod stores;
-mod streamed;
 mod syntax;
 mod targets;
 mod tenant;
@@ -74,7 +73,6 @@ pub use sources::{
     RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, Steps, TargetMetadata, Targets,
     TargetsMetadata, TargetsSource, UnappliedSetting, UsageSource, ViewSource, own_rules, own_targets,
 };
-pub use streamed::streamed;
 
 /// The warning that says that a `limit` cut a result; ports that cut results use the same text.
 pub const TRUNCATED: &str = "results truncated due to limit";

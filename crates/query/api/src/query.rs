@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use promql::{CostEstimate, Engine, QueryOptions, QueryResult, QueryStats, QueryValue};
-use storage::{ShardRead, StorageError};
+use storage::ShardRead;
 
-use crate::endpoint::{ApiResponse, BYTES_PER_ELEMENT};
+use crate::endpoint::ApiResponse;
 use crate::json_writer::{JsonWriter, Members};
 use crate::params::{NANOS_PER_MS, Params, parse_bool, parse_duration_ns};
 use crate::query_api::QueryApi;
@@ -90,7 +90,7 @@ async fn evaluate(
     let request = QueryRequest { text: params.get("query"), steps };
     let (result, report) = api.queries.run(request, read_scope(params), options).await?;
     let extras = ResultExtras { stats, report, estimate };
-    Ok(respond(result, limit, params, extras)?.with_warning(stats_warning(params)))
+    Ok(respond(result, limit, params, extras).with_warning(stats_warning(params)))
 }
 
 /// Reads the steps of a range query.
@@ -195,31 +195,30 @@ fn respond(
     limit: Option<usize>,
     params: &Params,
     extras: ResultExtras,
-) -> Result<ApiResponse, ApiError> {
+) -> ApiResponse {
     let mut warnings = std::mem::take(&mut result.warnings);
     let infos = std::mem::take(&mut result.infos);
     if limit.is_some_and(|limit| truncate(&mut result.value, limit)) {
         warnings.push(TRUNCATED.to_owned());
     }
-    let query = params.get("query").to_owned();
+    let extras = extras.to_json(&result, params.get("query"));
     if arrow::is_accepted(params.headers("Accept")) {
-        let extras = extras.to_json(&result, &query);
-        return Ok(ApiResponse::from_table(ResultTable { result, extras }).with_notices(warnings, infos));
+        return ApiResponse::from_table(ResultTable { result, extras }).with_notices(warnings, infos);
     }
     let weight = element_count(&result.value);
-    // The text is reserved beside the value, and both are released when it is written.
-    let text = result.memory.beside((weight * BYTES_PER_ELEMENT) as u64).map_err(StorageError::from)?;
-    let write = move |json: &mut JsonWriter| {
-        let _held = text;
-        json.raw("{");
-        write_value(json, &result.value);
-        for (key, text) in extras.to_json(&result, &query) {
-            json.key(1, key);
-            json.raw(&text);
-        }
-        json.raw("}");
-    };
-    Ok(ApiResponse::new(weight, write).with_notices(warnings, infos))
+    let response = ApiResponse::in_parts(weight, move |json| Box::pin(write_data(json, result, extras)));
+    response.with_notices(warnings, infos)
+}
+
+/// Writes a result, whose memory stays reserved until its last part is written.
+async fn write_data(json: &mut JsonWriter, result: QueryResult, extras: Vec<(&'static str, String)>) {
+    json.raw("{");
+    write_value(json, &result.value).await;
+    for (key, text) in extras {
+        json.key(1, key);
+        json.raw(&text);
+    }
+    json.raw("}");
 }
 
 /// Returns about how many JSON elements a value has.

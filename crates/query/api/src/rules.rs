@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::ApiError;
 use crate::as_json;
 use crate::endpoint::ApiResponse;
+use crate::json_writer::JsonWriter;
 use crate::params::{Params, parse_bool};
 use crate::query::clusters;
 use crate::query_api::QueryApi;
@@ -139,7 +140,13 @@ pub(crate) async fn alerts(api: Arc<QueryApi>, params: Params) -> Result<ApiResp
         RuleKind::Recording => None,
     });
     let alerts: Vec<ActiveAlert> = alerts.flatten().collect();
-    let response = ApiResponse::from_member(8 + alerts.len() * ALERT_WEIGHT, "alerts", alerts);
+    let response = ApiResponse::in_parts(8 + alerts.len() * ALERT_WEIGHT, move |json| {
+        Box::pin(async move {
+            json.raw("{\"alerts\":");
+            json.long_array(&alerts, JsonWriter::serialize).await;
+            json.raw("}");
+        })
+    });
     Ok(response.with_notices(warnings, Vec::new()))
 }
 

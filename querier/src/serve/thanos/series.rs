@@ -53,7 +53,7 @@ pub(super) async fn series(
         packer.message(Content::Warning(warning.clone()));
     }
     let parts = (0..selected.series.len() + 1).map(move |at| packer.pack(&selected, at, range));
-    let messages = api::streamed(parts, message_bytes);
+    let messages = response_body::streamed(parts, message_bytes);
     Ok(Box::pin(messages.map_err(|error| status(error.kind, error.to_string()))))
 }
 

@@ -3,30 +3,22 @@
 //! The query is evaluated whole, as for JSON, so errors keep their status and warnings are known when the schema is written.
 //! Batches are then encoded while the client reads. The columns are specified in `docs/data-frames.md`.
 
-use std::io::Write as _;
-
-use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
-use flate2::Compression;
-use flate2::write::GzEncoder;
-use futures::TryStreamExt as _;
 use http::header::{self, HeaderValue};
 use model::{ErrorKind, LabelSet};
 use promql::{MatrixSeries, QueryResult, QueryValue, VectorSample};
+use response_body::{BodyParts, compress_parts, stream_parts};
 use sample_table::{
     ARROW_MEDIA_TYPE, BATCH_BYTES, TableError, TableFormat, TableLayout, TableMetadata, TableRow, TableWriter,
 };
 use storage::StorageError;
 
 use super::result::result_type;
+use crate::ApiError;
 use crate::endpoint::VARY;
-use crate::{ApiError, streamed};
 
 /// How many batches are in memory: one as rows and as bytes, one that waits, and one that is being sent.
 const BATCHES_HELD: usize = 4;
-
-/// Consecutive parts of the response's body.
-type BodyParts = Box<dyn Iterator<Item = Result<Vec<u8>, TableError>> + Send>;
 
 /// A result that is not yet written.
 pub(crate) struct ResultTable {
@@ -73,13 +65,9 @@ impl ResultTable {
         headers.insert(header::VARY, HeaderValue::from_static(VARY));
         if takes_gzip {
             headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-            parts = compressed(parts);
+            parts = compress_parts(parts);
         }
-        let messages = parts.map(|part| part.map(|bytes| vec![bytes]).map_err(storage_error));
-        let body = streamed(messages, Vec::len).inspect_err(|error| {
-            tracing::warn!(error = error as &dyn std::error::Error, "an Arrow answer broke off");
-        });
-        Ok((headers, Body::from_stream(body)).into_response())
+        Ok((headers, stream_parts(parts)).into_response())
     }
 
     fn into_parts(self) -> Result<BodyParts, StorageError> {
@@ -90,7 +78,9 @@ impl ResultTable {
         let (layout, rows) = layout_and_rows(&value).map_err(storage_error)?;
         let series: Box<dyn Iterator<Item = MatrixSeries> + Send> = match value {
             QueryValue::String { time_ms, value } => {
-                return Ok(Box::new(std::iter::once(sample_table::text_stream(time_ms, &value, metadata))));
+                return Ok(Box::new(std::iter::once(
+                    sample_table::text_stream(time_ms, &value, metadata).map_err(storage_error),
+                )));
             }
             QueryValue::Scalar { time_ms, value } => {
                 let sample = VectorSample { labels: LabelSet::empty(), time_ms, value, histogram: None };
@@ -105,7 +95,7 @@ impl ResultTable {
         let mut encoder = SeriesEncoder { writer: Some(writer), series, current: None };
         Ok(Box::new(std::iter::from_fn(move || {
             let _held = (&memory, &batches);
-            encoder.next_part().transpose()
+            encoder.next_part().map_err(storage_error).transpose()
         })))
     }
 }
@@ -195,21 +185,6 @@ impl SeriesCursor {
         self.floats += writer.push_floats(&self.series.labels, floats)?;
         Ok(())
     }
-}
-
-/// Compresses the parts as one gzip member, since some clients read only the first.
-fn compressed(mut parts: BodyParts) -> BodyParts {
-    let mut unfinished = Some(GzEncoder::new(Vec::new(), Compression::fast()));
-    Box::new(std::iter::from_fn(move || {
-        let mut encoder = unfinished.take()?;
-        let Some(part) = parts.next() else {
-            return Some(Ok(encoder.finish().expect("writing to memory cannot fail")));
-        };
-        Some(part.map(|bytes| {
-            encoder.write_all(&bytes).expect("writing to memory cannot fail");
-            std::mem::take(unfinished.insert(encoder).get_mut())
-        }))
-    }))
 }
 
 fn storage_error(error: TableError) -> StorageError {

@@ -15,7 +15,7 @@ pub(super) fn result_type(value: &QueryValue) -> &'static str {
 }
 
 /// Writes `"resultType":...,"result":...` without the object's brackets.
-pub(super) fn write_value(json: &mut JsonWriter, value: &QueryValue) {
+pub(super) async fn write_value(json: &mut JsonWriter, value: &QueryValue) {
     json.key(0, "resultType");
     json.text(result_type(value));
     json.key(1, "result");
@@ -35,8 +35,15 @@ pub(super) fn write_value(json: &mut JsonWriter, value: &QueryValue) {
             json.text(value);
             json.raw("]");
         }
-        QueryValue::Vector(samples) => json.array(samples, write_sample),
-        QueryValue::Matrix(series) => json.array(series, write_series),
+        QueryValue::Vector(samples) => json.long_array(samples, write_sample).await,
+        QueryValue::Matrix(series) => {
+            json.raw("[");
+            for (at, series) in series.iter().enumerate() {
+                json.comma(at);
+                write_series(json, series).await;
+            }
+            json.raw("]");
+        }
     }
 }
 
@@ -59,22 +66,23 @@ fn write_sample(json: &mut JsonWriter, sample: &VectorSample) {
     json.raw("}");
 }
 
-fn write_series(json: &mut JsonWriter, series: &MatrixSeries) {
+async fn write_series(json: &mut JsonWriter, series: &MatrixSeries) {
     json.raw("{\"metric\":");
     json.labels(&series.labels);
     if !series.points.is_empty() {
         json.raw(",\"values\":");
-        json.array(&series.points, |json, (time_ms, value)| json.point(*time_ms, *value));
+        json.long_array(&series.points, |json, (time_ms, value)| json.point(*time_ms, *value)).await;
     }
     if !series.histograms.is_empty() {
         json.raw(",\"histograms\":");
-        json.array(&series.histograms, |json, (time_ms, histogram)| {
+        json.long_array(&series.histograms, |json, (time_ms, histogram)| {
             json.raw("[");
             json.timestamp(*time_ms);
             json.raw(",");
             write_histogram(json, histogram);
             json.raw("]");
-        });
+        })
+        .await;
     }
     json.raw("}");
 }

@@ -10,10 +10,10 @@ use model::varint::push_unsigned;
 use model::{Samples, TimeRange};
 use prost::Message as _;
 use proto::prometheus::{Chunk, ChunkedReadResponse, ChunkedSeries};
+use response_body::streamed;
 use storage::{QuerySeries, SeriesSet, StorageError};
 
 use super::encode_labels;
-use crate::streamed;
 
 const MEDIA_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
 /// A message is sent once it has this many bytes of chunks; Prometheus's default.
