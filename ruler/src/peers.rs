@@ -23,7 +23,10 @@ pub(crate) async fn ask_others(session: &ClusterSession) -> Vec<GroupsResponse> 
 async fn ask(session: &ClusterSession, ruler: &ClusterMember) -> Option<GroupsResponse> {
     let channel = session.connector().channel(&ruler.grpc_address).ok()?;
     let mut client = RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let response =
-        tokio::time::timeout(PEER_TIMEOUT, client.groups(GroupsRequest { without_alerts: true })).await;
+    let response = tokio::time::timeout(
+        PEER_TIMEOUT,
+        client.groups(GroupsRequest { without_alerts: true, alert_limit: None }),
+    )
+    .await;
     Some(response.ok()?.ok()?.into_inner())
 }

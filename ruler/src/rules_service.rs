@@ -90,7 +90,7 @@ fn rule_to_wire(status: RuleStatus, request: &GroupsRequest) -> WireRule {
         last_error: status.last_error,
         last_evaluation_ms: status.last_evaluation_ms.unwrap_or_default().0,
         evaluation_seconds: status.evaluation_time.as_secs_f64(),
-        ..WireRule::default()
+        ..list_alerts(&status.alerts, request)
     };
     match status.rule {
         RuleConfig::Recording(rule) => {
@@ -103,11 +103,29 @@ fn rule_to_wire(status: RuleStatus, request: &GroupsRequest) -> WireRule {
             for_seconds: rule.for_ms as f64 / 1000.0,
             keep_firing_for_seconds: rule.keep_firing_for_ms as f64 / 1000.0,
             annotations: rule.annotations.into_iter().collect(),
-            alerts: status.alerts.iter().filter(|_| !request.without_alerts).map(alert_to_wire).collect(),
             state,
             ..reported
         },
     }
+}
+
+/// Returns a rule with nothing but the alerts that a request asks for, and the numbers of those beyond its limit.
+fn list_alerts(alerts: &[(LabelSet, RuleAlert)], request: &GroupsRequest) -> WireRule {
+    let mut rule = WireRule::default();
+    if request.without_alerts {
+        return rule;
+    }
+    let is_firing = |alert: &RuleAlert| alert.stage.state() == AlertState::Firing;
+    let mut listed: Vec<&(LabelSet, RuleAlert)> = alerts.iter().collect();
+    if let Some(limit) = request.alert_limit.filter(|limit| *limit < alerts.len() as u64) {
+        listed.sort_by_key(|(_, alert)| !is_firing(alert));
+        for (_, alert) in listed.drain(limit as usize..) {
+            rule.omitted_firing += u64::from(is_firing(alert));
+            rule.omitted_pending += u64::from(!is_firing(alert));
+        }
+    }
+    rule.alerts = listed.into_iter().map(alert_to_wire).collect();
+    rule
 }
 
 fn alert_to_wire((labels, alert): &(LabelSet, RuleAlert)) -> WireAlert {

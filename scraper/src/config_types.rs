@@ -42,6 +42,8 @@ pub struct ScraperConfig {
     pub series_bytes_max: usize,
     /// How many bytes the bodies being received may use, and as many again when they are decompressed.
     pub bodies_bytes_max: usize,
+    /// How many bytes the labels of dropped targets may take in one list; further ones are only counted.
+    pub listed_bytes_max: usize,
     /// Whether samples are appended to the shards; an agent only sends them to `remotes`.
     pub stores_samples: bool,
     /// How long samples wait for an append before they are dropped and counted.
@@ -55,6 +57,8 @@ pub struct ScraperConfig {
 }
 
 impl ScraperConfig {
+    /// The largest [`Self::listed_bytes_max`] that leaves room for the active targets in the same message.
+    pub const LISTED_BYTES_MAX: usize = 40 << 20;
     /// The memory of a sample that waits for an append, with the spare room of its list.
     pub const WAITING_SAMPLE_BYTES: usize = size_of::<writer::HandleSample>() * 5 / 4;
 
@@ -71,6 +75,7 @@ impl ScraperConfig {
             waiting_samples_max: WAITING_SAMPLES_MAX,
             series_bytes_max: SERIES_BYTES_MAX,
             bodies_bytes_max: BODIES_BYTES_MAX,
+            listed_bytes_max: Self::LISTED_BYTES_MAX,
             stores_samples: true,
             retry_for: RETRY_FOR,
             unscraped_alarm_delay: UNSCRAPED_ALARM_DELAY,

@@ -12,7 +12,7 @@ use operator::{OperatorFollower, OperatorJobs};
 use parking_lot::Mutex;
 use proto::scrape::scrape_server::ScrapeServer;
 use remote_write_client::RemoteReceivers;
-use service::ServiceContext;
+use service::{BlockingLimit, ServiceContext};
 use session::{ClusterSession, LossLog};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -25,7 +25,7 @@ use crate::failure_log::FailureLogs;
 use crate::held_scrapes::{self, HeldScrapes};
 use crate::metrics::ScraperMetrics;
 use crate::reconciler::{LoopReconciler, ScrapeClearance};
-use crate::scrape_service::ScrapeService;
+use crate::scrape_service::{LISTINGS_MAX, ScrapeService};
 use crate::series_room::SeriesRoom;
 use crate::status::StatusBoard;
 use crate::target_list::TargetList;
@@ -80,6 +80,7 @@ pub struct Scraper {
     targets: watch::Sender<Arc<TargetList>>,
     clusters: KubernetesClusters,
     unscraped_alarm_delay: Duration,
+    listed_bytes_max: usize,
 }
 
 impl Scraper {
@@ -140,6 +141,7 @@ impl Scraper {
             targets: watch::Sender::default(),
             clusters: config.clusters,
             unscraped_alarm_delay: config.unscraped_alarm_delay,
+            listed_bytes_max: config.listed_bytes_max,
         })
     }
 
@@ -153,7 +155,13 @@ impl Scraper {
     /// Returns the gRPC service for the status of targets.
     pub fn grpc_routes(&self) -> Option<Routes> {
         let name = self.shared.session.config().name.clone();
-        let service = ScrapeService { board: self.board.clone(), targets: self.targets.subscribe(), name };
+        let service = ScrapeService {
+            board: self.board.clone(),
+            targets: self.targets.subscribe(),
+            name,
+            listed_bytes_max: self.listed_bytes_max,
+            listings: Arc::new(BlockingLimit::new(LISTINGS_MAX)),
+        };
         Some(Routes::new(ScrapeServer::new(service)))
     }
 

@@ -1,5 +1,6 @@
 //! The gRPC service for the status of this scraper's targets.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use config::RelabelRule;
@@ -12,35 +13,40 @@ use proto::scrape::{
 };
 use proto::selectors::target_matchers_from_wire;
 use scrape::{RelabelResult, RelabelStep, relabel_steps};
+use service::BlockingLimit;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
-use crate::populate::DiscardedTarget;
 use crate::status::{StatusBoard, TargetStatus};
 use crate::target::label_map;
 use crate::target_list::TargetList;
 
 /// Maximum number of families in a response; the metadata of further targets are omitted.
 const METADATA_MAX: usize = 100_000;
+/// How many lists of targets are made at once.
+pub(crate) const LISTINGS_MAX: usize = 2;
 
 /// Handles requests about targets.
+#[derive(Clone)]
 pub(crate) struct ScrapeService {
     pub(crate) board: Arc<StatusBoard>,
     /// Discovered targets and the jobs with their rules.
     pub(crate) targets: watch::Receiver<Arc<TargetList>>,
     /// Name of this scraper.
     pub(crate) name: String,
+    /// See [`crate::ScraperConfig::listed_bytes_max`].
+    pub(crate) listed_bytes_max: usize,
+    pub(crate) listings: Arc<BlockingLimit>,
 }
 
 #[tonic::async_trait]
 impl Scrape for ScrapeService {
-    async fn targets(&self, _request: Request<TargetsRequest>) -> Result<Response<TargetsResponse>, Status> {
-        let displayed = self.board.displayed();
-        let mut active: Vec<WireTarget> =
-            displayed.active.values().map(|status| self.active(status)).collect();
-        active.sort_by(|a, b| (&a.scrape_pool, &a.scrape_url).cmp(&(&b.scrape_pool, &b.scrape_url)));
-        let dropped = displayed.dropped.iter().map(dropped).collect();
-        Ok(Response::new(TargetsResponse { active, dropped, ..TargetsResponse::default() }))
+    async fn targets(&self, request: Request<TargetsRequest>) -> Result<Response<TargetsResponse>, Status> {
+        let service = self.clone();
+        let listing = self.listings.run(move || service.list_targets(request.get_ref())).await;
+        listing
+            .map(Response::new)
+            .map_err(|error| Status::internal(format!("cannot list the targets: {error}")))
     }
 
     async fn placements(
@@ -57,7 +63,7 @@ impl Scrape for ScrapeService {
         let TargetMetadataRequest { family, matchers, limit } = request.into_inner();
         let matchers = target_matchers_from_wire(&matchers).await?;
         let limit = if limit == 0 { METADATA_MAX } else { METADATA_MAX.min(limit as usize) };
-        let mut displayed: Vec<Arc<TargetStatus>> = self.board.displayed().active.into_values().collect();
+        let mut displayed: Vec<Arc<TargetStatus>> = self.board.displayed().active.values().cloned().collect();
         let is_meant = |labels: &LabelSet| matchers.iter().all(|m| m.matches(labels.get(&m.name)));
         displayed.retain(|status| is_meant(&status.target.labels));
         displayed.sort_by(|a, b| a.target.labels.cmp(&b.target.labels));
@@ -103,12 +109,43 @@ fn step(rule: &RelabelRule, step: &RelabelStep) -> WireStep {
 }
 
 impl ScrapeService {
-    fn active(&self, status: &TargetStatus) -> WireTarget {
+    /// Lists the targets that a request asks for, and counts the other dropped ones of its pools.
+    fn list_targets(&self, request: &TargetsRequest) -> TargetsResponse {
+        let displayed = self.board.displayed();
+        let is_in_pool = |pool: &str| request.scrape_pool.is_empty() || request.scrape_pool == pool;
+        let mut response = TargetsResponse::default();
+        for status in displayed.active.values() {
+            if !request.without_active && is_in_pool(&status.target.job.job_name) {
+                response.active.push(self.active(status, request));
+            }
+        }
+        response.active.sort_by(|a, b| (&a.scrape_pool, &a.scrape_url).cmp(&(&b.scrape_pool, &b.scrape_url)));
+        let mut listed_bytes = 0;
+        let mut unlisted: HashMap<&str, u64> = HashMap::new();
+        for target in displayed.dropped.iter().filter(|target| is_in_pool(&target.job.job_name)) {
+            let is_wanted = request.dropped_limit.is_none_or(|limit| (response.dropped.len() as u64) < limit);
+            if is_wanted && listed_bytes < self.listed_bytes_max {
+                let labels = target.discovered();
+                listed_bytes += labels.as_bytes().len();
+                response.dropped.push(dropped_to_wire(&target.job.job_name, &labels, request));
+            } else {
+                response.is_cut |= is_wanted;
+                *unlisted.entry(&target.job.job_name).or_default() += 1;
+            }
+        }
+        response.unlisted_dropped =
+            unlisted.into_iter().map(|(pool, count)| (pool.to_owned(), count)).collect();
+        response
+    }
+
+    fn active(&self, status: &TargetStatus, request: &TargetsRequest) -> WireTarget {
+        let discovered =
+            if request.without_discovered_labels { LabelSet::empty() } else { status.discovered() };
         let target = &status.target;
         let last = status.last();
         WireTarget {
             scrape_pool: target.job.job_name.clone(),
-            discovered_labels: label_map(&status.discovered()).into_iter().collect(),
+            discovered_labels: label_map(&discovered).into_iter().collect(),
             labels: label_map(&target.labels).into_iter().collect(),
             scrape_url: target.url.to_string(),
             global_url: target.url.to_string(),
@@ -133,9 +170,12 @@ fn reported_metadata(status: &TargetStatus, known: &MetricMetadata) -> TargetMet
     }
 }
 
-fn dropped(dropped: &DiscardedTarget) -> DroppedTarget {
-    DroppedTarget {
-        scrape_pool: dropped.job.job_name.clone(),
-        discovered_labels: label_map(&dropped.discovered()).into_iter().collect(),
+fn dropped_to_wire(pool: &str, labels: &LabelSet, request: &TargetsRequest) -> DroppedTarget {
+    let mut target = DroppedTarget { scrape_pool: pool.to_owned(), ..DroppedTarget::default() };
+    if request.reads_packed_labels {
+        target.packed_labels = labels.as_bytes().to_vec().into();
+    } else {
+        target.discovered_labels = label_map(labels).into_iter().collect();
     }
+    target
 }

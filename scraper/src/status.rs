@@ -146,18 +146,18 @@ impl Drop for ScrapeReport {
 /// Status of all targets that this scraper reports.
 #[derive(Default)]
 pub(crate) struct StatusBoard {
-    targets: Mutex<ReportedTargets>,
+    targets: Mutex<Arc<ReportedTargets>>,
 }
 
 /// Targets to report; active ones by identity.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(crate) struct ReportedTargets {
     pub(crate) active: BTreeMap<u64, Arc<TargetStatus>>,
     pub(crate) dropped: Vec<DiscardedTarget>,
 }
 
 impl StatusBoard {
-    pub(crate) fn displayed(&self) -> ReportedTargets {
+    pub(crate) fn displayed(&self) -> Arc<ReportedTargets> {
         self.targets.lock().clone()
     }
 
@@ -167,6 +167,6 @@ impl StatusBoard {
     }
 
     pub(crate) fn show(&self, displayed: ReportedTargets) {
-        *self.targets.lock() = displayed;
+        *self.targets.lock() = Arc::new(displayed);
     }
 }

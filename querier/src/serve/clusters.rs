@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::Caller;
-use api::{AlertList, ApiError, Completeness, Queries, QueryAdmission, Targets, ViewSource as _};
+use api::{
+    AlertList, ApiError, Completeness, Queries, QueryAdmission, TargetFilter, Targets, ViewSource as _,
+};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use futures::{FutureExt as _, Stream};
@@ -44,7 +46,7 @@ use crate::sources::{ClusterMark, KnownCluster, SourceChanges, SourceOptions, ma
 use crate::status::alarms::FiringAlarms;
 use crate::status::pages::{label_alerts, label_targets, mark_own_groups};
 use crate::status::rules::RulersPort;
-use crate::status::targets::{ScrapersPort, distinct_dropped};
+use crate::status::targets::ScrapersPort;
 
 /// How often to check for changes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -416,8 +418,12 @@ impl ClustersApi for ClustersService {
     }
 
     async fn rules(&self, request: Request<RulesRequest>) -> Result<Response<ListResponse>, Status> {
-        let RulesRequest { scope, without_alerts } = request.into_inner();
-        let alerts = if without_alerts { AlertList::LeftOut } else { AlertList::Listed };
+        let RulesRequest { scope, without_alerts, alert_limit } = request.into_inner();
+        let alerts = if without_alerts {
+            AlertList::LeftOut
+        } else {
+            alert_limit.map_or(AlertList::Listed, |limit| AlertList::First(limit as usize))
+        };
         let view = self.view(scope)?;
         let mut groups = Vec::new();
         let mut warnings = Vec::new();
@@ -438,14 +444,13 @@ impl ClustersApi for ClustersService {
         let mut active = Vec::new();
         let mut rest = Targets::default();
         if let Some(own) = &view.own {
-            let (reported, warnings) = self.scrapers.reported().await;
-            rest = Targets { dropped: distinct_dropped(reported.dropped), warnings, ..rest };
-            active = reported.active;
+            let filter = TargetFilter { dropped_max: Some(0), ..TargetFilter::default() };
+            (active, rest) = self.scrapers.reported(&filter).await;
             label_targets(&mut active, &own.view.external);
         }
         active.extend(view.targets(&mut rest).await.map_err(|error| refused(&error.into()))?);
         let unlisted_dropped = rest.dropped_counts().into_iter().collect();
-        Ok(listed(&TargetsResponse { active, dropped: Vec::new(), unlisted_dropped }, rest.warnings))
+        Ok(listed(&TargetsResponse { active, unlisted_dropped, ..TargetsResponse::default() }, rest.warnings))
     }
 
     async fn cardinality(

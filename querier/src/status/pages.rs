@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use api::{
     ActiveTarget, AlertList, Alertmanagers, Completeness, GroupCluster, QueryAdmission, RelabelStep,
-    RuleGroups, RulesSource, Targets, TargetsMetadata, TargetsSource,
+    RuleGroups, RulesSource, TargetFilter, Targets, TargetsMetadata, TargetsSource,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -60,7 +60,7 @@ impl ChosenClusters {
     /// Returns the rule groups of remote clusters in wire format, and warnings for missing ones.
     pub(crate) async fn rules(&self, alerts: AlertList) -> Result<(Vec<Group>, Vec<String>), StorageError> {
         let without_alerts = alerts == AlertList::LeftOut;
-        let wire = |scope| RulesRequest { scope: Some(scope), without_alerts };
+        let wire = |scope| RulesRequest { scope: Some(scope), without_alerts, alert_limit: alerts.limit() };
         let call = |mut client: RemoteClient, wire| async move { client.rules(wire).await }.boxed();
         let parts = self.remote_lists::<_, GroupsResponse>(wire, call).await?;
         let mut groups = Vec::new();
@@ -178,12 +178,12 @@ impl RulesSource for AllRules {
 
 #[async_trait]
 impl TargetsSource for AllTargets {
-    async fn targets(&self, clusters: &[String]) -> Result<Targets, StorageError> {
+    async fn targets(&self, filter: &TargetFilter, clusters: &[String]) -> Result<Targets, StorageError> {
         let view = self
             .clusters
             .named(self.clusters.options(Completeness::Strict, QueryAdmission::EXEMPT), clusters);
         let mut targets =
-            if view.own.is_some() { self.own.targets(clusters).await? } else { Targets::default() };
+            if view.own.is_some() { self.own.targets(filter, clusters).await? } else { Targets::default() };
         let others = view.targets(&mut targets).await?;
         targets
             .active

@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::{
-    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, Rule, RuleGroup,
-    RuleGroups, RuleKind, RulesSource,
+    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, OmittedAlerts, Rule,
+    RuleGroup, RuleGroups, RuleKind, RulesSource,
 };
 use async_trait::async_trait;
 use cluster::{ClusterMember, MemberRole};
@@ -35,7 +35,8 @@ impl RulersPort {
     }
 
     async fn ask(&self, ruler: &ClusterMember, alerts: AlertList) -> Result<GroupsResponse, ReportError> {
-        let request = GroupsRequest { without_alerts: alerts == AlertList::LeftOut };
+        let request =
+            GroupsRequest { without_alerts: alerts == AlertList::LeftOut, alert_limit: alerts.limit() };
         await_report(self.client(ruler)?.groups(request)).await
     }
 
@@ -159,13 +160,14 @@ fn rule_from_wire(rule: wire::Rule, alerts: AlertList) -> Rule {
             annotations: rule.annotations.into_iter().collect(),
             // A ruler of the first release sends no state.
             state: if rule.state.is_empty() { "unknown".to_owned() } else { rule.state },
-            alerts: (alerts == AlertList::Listed).then(active),
+            alerts: (alerts != AlertList::LeftOut).then(active),
         }
     } else {
         RuleKind::Recording
     };
     Rule {
         kind,
+        omitted_alerts: OmittedAlerts { firing: rule.omitted_firing, pending: rule.omitted_pending },
         name: rule.name,
         query: rule.query,
         labels: rule.labels.into_iter().collect(),

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{
-    ActiveTarget, DroppedTarget, RelabelRule, RelabelStep, TargetMetadata, Targets, TargetsMetadata,
-    TargetsSource,
+    ActiveTarget, DroppedTarget, RelabelRule, RelabelStep, TargetFilter, TargetMetadata, Targets,
+    TargetsMetadata, TargetsSource,
 };
 use async_trait::async_trait;
 use cluster::{ClusterMember, MemberRole};
 use futures::future::join_all;
-use model::{ErrorKind, Matcher, MetricMetadata, MetricType, TimestampMs};
+use model::{ErrorKind, LabelSet, Matcher, MetricMetadata, MetricType, TimestampMs};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::convert::target_matchers_to_wire;
 use proto::scrape::scrape_client::ScrapeClient;
@@ -30,9 +30,20 @@ pub(crate) struct ScrapersPort {
 }
 
 impl ScrapersPort {
-    async fn ask(&self, scraper: &ClusterMember) -> Result<TargetsResponse, ReportError> {
+    async fn ask(
+        &self,
+        scraper: &ClusterMember,
+        filter: &TargetFilter,
+    ) -> Result<TargetsResponse, ReportError> {
         let mut client = self.client(scraper)?;
-        await_report(client.targets(TargetsRequest {})).await
+        let request = TargetsRequest {
+            scrape_pool: filter.scrape_pool.clone(),
+            without_active: filter.without_active,
+            without_discovered_labels: filter.without_discovered_labels,
+            dropped_limit: filter.dropped_max.map(|count| count as u64),
+            reads_packed_labels: true,
+        };
+        await_report(client.targets(request)).await
     }
 
     fn client(&self, scraper: &ClusterMember) -> Result<ScrapeClient<Channel>, ReportError> {
@@ -42,32 +53,36 @@ impl ScrapersPort {
 }
 
 impl ScrapersPort {
-    /// Returns all targets in wire format, and a warning per scraper that did not answer.
-    pub(crate) async fn reported(&self) -> (TargetsResponse, Vec<String>) {
+    /// Returns the active targets in wire format, and apart from them the dropped ones and the warnings.
+    pub(crate) async fn reported(&self, filter: &TargetFilter) -> (Vec<wire::Target>, Targets) {
         let state = self.session.state();
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
-        let responses = join_all(scrapers.iter().map(|scraper| self.ask(scraper))).await;
-        let mut targets = TargetsResponse::default();
-        let mut warnings = Vec::new();
+        let responses = join_all(scrapers.iter().map(|scraper| self.ask(scraper, filter))).await;
+        let mut active = Vec::new();
+        let mut rest = Targets::default();
         for (scraper, response) in scrapers.into_iter().zip(responses) {
             match response {
                 Ok(response) => {
-                    targets.active.extend(response.active);
-                    targets.dropped.extend(response.dropped);
+                    active.extend(response.active);
+                    rest.dropped.extend(response.dropped.into_iter().filter_map(dropped));
+                    rest.add_unlisted(response.unlisted_dropped);
+                    if response.is_cut {
+                        rest.warnings.push(format!(
+                            "scraper {} has too many dropped targets to list them all: ask for one scrapePool",
+                            scraper.name
+                        ));
+                    }
                 }
-                Err(error) => warnings.push(describe_missing(scraper, &error)),
+                Err(error) => rest.warnings.push(describe_missing(scraper, &error)),
             }
         }
-        (targets, warnings)
+        // Every scraper discovers everything, so two may report the same one.
+        rest.dropped.sort_by(|a, b| {
+            (&a.scrape_pool, &a.discovered_labels).cmp(&(&b.scrape_pool, &b.discovered_labels))
+        });
+        rest.dropped.dedup();
+        (active, rest)
     }
-}
-
-/// Returns each dropped target once: every scraper discovers everything, so each reports the same ones.
-pub(crate) fn distinct_dropped(reported: Vec<wire::DroppedTarget>) -> Vec<DroppedTarget> {
-    let mut targets: Vec<DroppedTarget> = reported.into_iter().map(dropped).collect();
-    targets.sort_by_cached_key(|target| (target.scrape_pool.clone(), target.discovered_labels.clone()));
-    targets.dedup();
-    targets
 }
 
 fn target_metadata(entry: wire::TargetMetadata) -> TargetMetadata {
@@ -84,10 +99,9 @@ fn target_metadata(entry: wire::TargetMetadata) -> TargetMetadata {
 
 #[async_trait]
 impl TargetsSource for ScrapersPort {
-    async fn targets(&self, _: &[String]) -> Result<Targets, StorageError> {
-        let (reported, warnings) = self.reported().await;
-        let active = reported.active.into_iter().map(active).collect();
-        Ok(Targets { active, dropped: distinct_dropped(reported.dropped), warnings, ..Targets::default() })
+    async fn targets(&self, filter: &TargetFilter, _: &[String]) -> Result<Targets, StorageError> {
+        let (reported, rest) = self.reported(filter).await;
+        Ok(Targets { active: reported.into_iter().map(active).collect(), ..rest })
     }
 
     async fn metadata(
@@ -187,9 +201,12 @@ pub(crate) fn active(target: wire::Target) -> ActiveTarget {
     }
 }
 
-fn dropped(target: wire::DroppedTarget) -> DroppedTarget {
-    DroppedTarget {
-        scrape_pool: target.scrape_pool,
-        discovered_labels: target.discovered_labels.into_iter().collect(),
-    }
+/// Returns a dropped target; `None` if its labels are malformed.
+fn dropped(target: wire::DroppedTarget) -> Option<DroppedTarget> {
+    let discovered_labels = if target.packed_labels.is_empty() {
+        LabelSet::from_pairs(target.discovered_labels)
+    } else {
+        LabelSet::from_bytes(&target.packed_labels).ok()?
+    };
+    Some(DroppedTarget { scrape_pool: target.scrape_pool, discovered_labels })
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use config::ScrapeDefaults;
 use model::MetricType;
+use proto::scrape::TargetsRequest;
 use scraper::ScraperConfig;
 use tokio::net::TcpSocket;
 use tonic::Code;
@@ -416,4 +417,37 @@ async fn a_proxy_is_told_the_whole_address() {
     let _running = cluster.scraper("scraper-0", &config).await;
     cluster.find(|record| record.series.starts_with("far{")).await;
     assert_eq!(proxy.last_request().0, "http://far.test:9100/metrics");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scraper_lists_the_targets_that_are_asked_for_and_counts_the_other_dropped_ones() {
+    let cluster = ScraperCluster::start();
+    let address = &HttpTarget::start(TargetPage::text("")).await.address;
+    let groups =
+        [0, 1, 2, 3].map(|pod| format!("{{targets: ['{address}'], labels: {{pod: p{pod}}}}}")).join(", ");
+    let keys = format!(
+        "static_configs: [{groups}], relabel_configs: [{{source_labels: [pod], regex: p0, action: keep}}]"
+    );
+    let jobs = jobs(&format!("scrape_configs: [{{job_name: a, {keys}}}, {{job_name: b, {keys}}}]"));
+    let config = ScraperConfig { listed_bytes_max: 1, ..ScraperConfig::new(jobs) };
+    let running = cluster.scraper_with("scraper-0", config, WriterConfig::default()).await;
+    until("the targets", async || cluster.targets(&running).await.active.len() == 2).await;
+
+    let in_pool = TargetsRequest { scrape_pool: "b".to_owned(), ..TargetsRequest::default() };
+    let request =
+        TargetsRequest { dropped_limit: Some(0), without_discovered_labels: true, ..in_pool.clone() };
+    let list = cluster.list_targets(&running, request).await;
+    let active: Vec<_> =
+        list.active.iter().map(|one| (one.scrape_pool.as_str(), one.discovered_labels.len())).collect();
+    assert_eq!((active, list.dropped.len(), list.is_cut), (vec![("b", 0)], 0, false));
+    assert_eq!(Vec::from_iter(list.unlisted_dropped), [("b".to_owned(), 3)]);
+
+    let request = TargetsRequest { without_active: true, reads_packed_labels: true, ..in_pool };
+    let list = cluster.list_targets(&running, request).await;
+    assert_eq!(
+        (list.active.len(), list.dropped.len(), list.unlisted_dropped["b"], list.is_cut),
+        (0, 1, 2, true)
+    );
+    let labels = model::LabelSet::from_bytes(&list.dropped[0].packed_labels).expect("valid labels");
+    assert_eq!(labels.get("job"), "b");
 }

@@ -28,6 +28,8 @@ const SCRAPED_BODIES_BYTES_MAX: u64 = 1 << 30;
 const WAITING_SAMPLES_PERCENT: u64 = 25;
 /// The same beside heads in one process.
 const STANDALONE_WAITING_SAMPLES_PERCENT: u64 = 10;
+/// The memory limit of the dropped targets in one list of a scraper, in percent.
+const LISTED_TARGETS_PERCENT: u64 = 2;
 /// The memory limit of the queues of remote write, in percent. They are nearly empty while the receivers are healthy.
 const REMOTE_WRITE_PERCENT: u64 = 10;
 /// The same in an agent, which has no other copy of its samples, and no heads or queries.
@@ -67,6 +69,11 @@ pub(crate) fn for_waiting_samples_bytes(mode: ProcessMode) -> u64 {
     } else {
         WAITING_SAMPLES_PERCENT
     })
+}
+
+/// Returns the memory limit of the dropped targets in one list of a scraper.
+pub(crate) fn for_listed_targets_bytes() -> u64 {
+    share_bytes(LISTED_TARGETS_PERCENT)
 }
 
 /// Returns the memory limit of the bodies that a scraper receives.

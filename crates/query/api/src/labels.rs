@@ -86,7 +86,7 @@ pub(crate) async fn metadata(api: Arc<QueryApi>, params: Params) -> Result<ApiRe
 }
 
 /// Returns a count; `None` when it is not given or negative, which means all.
-fn count(params: &Params, name: &'static str) -> Result<Option<usize>, ApiError> {
+pub(crate) fn count(params: &Params, name: &'static str) -> Result<Option<usize>, ApiError> {
     let text = params.get(name);
     if text.is_empty() {
         return Ok(None);

@@ -164,7 +164,7 @@ fn targets_and_rules(api: &Arc<QueryApi>) -> Vec<Route> {
             .requires(&[Text("scrapePool")])
             .serve(route(api, status::job_config, Object)),
         Endpoint::new(Read, "/api/v1/targets", "List targets")
-            .accepts(&[Text("state"), Text("scrapePool")])
+            .accepts(&[Text("state"), Text("scrapePool"), Count("dropped_limit"), Text("discovered_labels")])
             .serve(route(api, targets::targets, Object)),
         Endpoint::new(Read, "/api/v1/targets/metadata", "List metric metadata by target")
             .accepts(&[Text("match_target"), Text("metric"), Count("limit")])
@@ -180,6 +180,7 @@ fn targets_and_rules(api: &Arc<QueryApi>) -> Vec<Route> {
                 Texts("file[]"),
                 Texts("match[]"),
                 Text("exclude_alerts"),
+                Count("alert_limit"),
                 Count("group_limit"),
                 Text("group_next_token"),
             ])

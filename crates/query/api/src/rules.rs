@@ -11,12 +11,13 @@ use crate::ApiError;
 use crate::as_json;
 use crate::endpoint::ApiResponse;
 use crate::json_writer::JsonWriter;
+use crate::labels::count;
 use crate::params::{Params, parse_bool};
 use crate::query::clusters;
 use crate::query_api::QueryApi;
 use crate::sources::{
-    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, Rule, RuleGroup,
-    RuleGroups, RuleKind, own_rules,
+    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, OmittedAlerts, Rule,
+    RuleGroup, RuleGroups, RuleKind, own_rules,
 };
 
 /// Which rules are asked for; an empty list leaves nothing out.
@@ -31,15 +32,24 @@ struct Wanted {
 }
 
 /// Optional `type` (`alert`, `record`), `rule_name[]`, `rule_group[]`, `file[]` and `match[]`; with `group_limit` this many groups at a
-/// time, from `group_next_token` on. With `exclude_alerts` the rules' alerts are left out.
+/// time, from `group_next_token` on. With `exclude_alerts` the rules' alerts are left out, and with `alert_limit` (specific to Norn)
+/// those of a rule beyond that number.
 pub(crate) async fn rules(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let wanted = Wanted::read(&api, &params).await?;
     let limit = page_size(&params)?;
-    let alerts = if excludes_alerts(&params)? { AlertList::LeftOut } else { AlertList::Listed };
+    let alerts = if excludes_alerts(&params)? {
+        AlertList::LeftOut
+    } else {
+        count(&params, "alert_limit")?.map_or(AlertList::Listed, AlertList::First)
+    };
     let RuleGroups { mut groups, mut alarms, warnings } =
         own_rules(&*api.rules, &params.caller, alerts, &clusters(&params)).await?;
     wanted.filter(&mut groups);
     wanted.filter(&mut alarms);
+    // Rulers have done this already, except for a tenant and in earlier releases.
+    if let AlertList::First(limit) = alerts {
+        groups.iter_mut().flat_map(|group| &mut group.rules).for_each(|rule| rule.limit_alerts(limit));
+    }
     let token = params.get("group_next_token");
     if !token.is_empty() {
         let start = groups.iter().position(|group| group.token() == token).ok_or_else(|| {
@@ -247,6 +257,8 @@ struct RuleJson<'a> {
     last_evaluation: TimestampMs,
     #[serde(flatten)]
     kind: &'a RuleKind,
+    #[serde(skip_serializing_if = "as_json::is_default")]
+    omitted_alerts: OmittedAlerts,
 }
 
 impl<'a> RuleJson<'a> {
@@ -262,6 +274,7 @@ impl<'a> RuleJson<'a> {
             evaluation_time: rule.evaluation_seconds,
             last_evaluation: rule.last_evaluation_ms,
             kind: &rule.kind,
+            omitted_alerts: rule.omitted_alerts,
         }
     }
 }

@@ -21,13 +21,13 @@ pub use queries::{
     ViewSource,
 };
 pub use rules::{
-    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, Rule, RuleGroup,
-    RuleGroups, RuleKind, RulesSource,
+    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, OmittedAlerts, Rule,
+    RuleGroup, RuleGroups, RuleKind, RulesSource,
 };
 pub(crate) use scoped::own_metadata;
 pub use scoped::{own_rules, own_targets};
 pub use status::{DisplayedConfig, ProcessStatus, RetentionStatus, UnappliedSetting};
 pub use targets::{
-    ActiveTarget, DroppedTarget, RelabelRule, RelabelStep, TargetMetadata, Targets, TargetsMetadata,
-    TargetsSource,
+    ActiveTarget, DroppedTarget, RelabelRule, RelabelStep, TargetFilter, TargetMetadata, Targets,
+    TargetsMetadata, TargetsSource,
 };

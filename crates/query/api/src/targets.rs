@@ -5,21 +5,16 @@ use std::sync::Arc;
 
 use model::ErrorKind;
 use serde::Serialize;
+use storage::{MemoryReservation, StorageError};
 
 use crate::ApiError;
 use crate::endpoint::ApiResponse;
-use crate::params::{Params, parsing, selector};
+use crate::json_writer::JsonWriter;
+use crate::labels::count;
+use crate::params::{Params, parse_bool, parsing, selector};
 use crate::query::clusters;
 use crate::query_api::QueryApi;
-use crate::sources::{ActiveTarget, DroppedTarget, Targets, TargetsMetadata, own_metadata, own_targets};
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct TargetsJson {
-    active_targets: Vec<ActiveTarget>,
-    dropped_targets: Vec<DroppedTarget>,
-    dropped_target_counts: BTreeMap<String, u64>,
-}
+use crate::sources::{TargetFilter, Targets, TargetsMetadata, own_metadata, own_targets};
 
 #[derive(Serialize)]
 struct MetadataJson {
@@ -33,40 +28,50 @@ struct MetadataJson {
     unit: String,
 }
 
-/// Optional `state` (`active`, `dropped`, `any`) and `scrapePool`.
+/// Optional `state` (`active`, `dropped`, `any`) and `scrapePool`; and, specific to Norn, `dropped_limit` and `discovered_labels`.
 pub(crate) async fn targets(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let state = params.get("state").to_lowercase();
     let is_displayed = |kind: &str| state.is_empty() || state == "any" || state == kind;
-    let pool = params.get("scrapePool");
-    let is_in_pool = |scrape_pool: &str| pool.is_empty() || pool == scrape_pool;
-    let mut targets = own_targets(&*api.targets, &params.caller, &clusters(&params)).await?;
+    let filter = TargetFilter {
+        scrape_pool: params.get("scrapePool").to_owned(),
+        without_active: !is_displayed("active"),
+        without_discovered_labels: parse_bool(params.get("discovered_labels")) == Some(false),
+        dropped_max: if is_displayed("dropped") { count(&params, "dropped_limit")? } else { Some(0) },
+    };
+    let mut targets = own_targets(&*api.targets, &params.caller, filter, &clusters(&params)).await?;
     for target in &mut targets.active {
         target.global_url = api.status.external.global_url(&target.global_url);
     }
-    targets.active.retain(|target| is_displayed("active") && is_in_pool(&target.scrape_pool));
-    targets.dropped.retain(|target| is_in_pool(&target.scrape_pool));
-    targets.unlisted_dropped.retain(|pool, _| is_in_pool(pool));
-    let key = |target: &ActiveTarget| (target.scrape_pool.clone(), target.labels.clone());
-    targets.active.sort_by_cached_key(key);
-    let dropped_target_counts = targets.dropped_counts();
-    if !is_displayed("dropped") {
-        targets.dropped.clear();
-    }
+    targets.active.sort_by(|a, b| (&a.scrape_pool, &a.labels).cmp(&(&b.scrape_pool, &b.labels)));
+    // A slow client keeps the list in memory.
+    let bytes: usize = targets.dropped.iter().map(|target| target.discovered_labels.as_bytes().len()).sum();
+    let memory =
+        api.queries.engine().memory_up_to(u64::MAX).reserve(bytes as u64).map_err(StorageError::from)?;
+    let warnings = std::mem::take(&mut targets.warnings);
     let weight = targets.active.len() * 20 + targets.dropped.len() * 10;
-    let data = TargetsJson {
-        active_targets: targets.active,
-        dropped_targets: targets.dropped,
-        dropped_target_counts,
-    };
-    Ok(ApiResponse::from_data(weight, data).with_notices(targets.warnings, Vec::new()))
+    let response = ApiResponse::in_parts(weight, move |json| Box::pin(write_targets(json, targets, memory)));
+    Ok(response.with_notices(warnings, Vec::new()))
+}
+
+async fn write_targets(json: &mut JsonWriter, targets: Targets, _memory: MemoryReservation) {
+    json.raw("{");
+    json.key(0, "activeTargets");
+    json.long_array(&targets.active, JsonWriter::serialize).await;
+    json.key(1, "droppedTargets");
+    json.long_array(&targets.dropped, JsonWriter::serialize).await;
+    json.key(2, "droppedTargetCounts");
+    json.serialize(&targets.dropped_counts());
+    json.raw("}");
 }
 
 /// The jobs that have targets.
 pub(crate) async fn scrape_pools(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
-    let found = own_targets(&*api.targets, &params.caller, &clusters(&params)).await?;
-    let Targets { active, dropped, unlisted_dropped, warnings } = found;
+    let filter =
+        TargetFilter { without_discovered_labels: true, dropped_max: Some(0), ..TargetFilter::default() };
+    let found = own_targets(&*api.targets, &params.caller, filter, &clusters(&params)).await?;
+    let Targets { active, unlisted_dropped, warnings, .. } = found;
     let pools = active.into_iter().map(|target| target.scrape_pool).chain(unlisted_dropped.into_keys());
-    let pools: BTreeSet<String> = pools.chain(dropped.into_iter().map(|target| target.scrape_pool)).collect();
+    let pools: BTreeSet<String> = pools.collect();
     Ok(ApiResponse::from_member(1, "scrapePools", pools).with_notices(warnings, Vec::new()))
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use access::Caller;
-use api::{ActiveAlert, AlertList, Completeness, RuleGroup, RuleKind};
+use api::{ActiveAlert, AlertList, Completeness, RuleGroup, RuleKind, TargetFilter};
 use model::cardinality::NameCount;
 use model::{ErrorKind, MetricMetadata as Entry, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
 use proto::error::status;
@@ -153,13 +153,14 @@ impl Targets for ThanosServices {
     ) -> Result<Response<Self::TargetsStream>, Status> {
         let caller = Caller::from_request(request.extensions());
         let state = request.into_inner().state();
-        let mut found =
-            api::own_targets(&*self.targets, &caller, &[]).await.map_err(|error| unavailable(&error))?;
-        match state {
-            targets_request::State::Any => {}
-            targets_request::State::Active => found.dropped.clear(),
-            targets_request::State::Dropped => found.active.clear(),
-        }
+        let filter = TargetFilter {
+            without_active: state == targets_request::State::Dropped,
+            dropped_max: (state == targets_request::State::Active).then_some(0),
+            ..TargetFilter::default()
+        };
+        let found = api::own_targets(&*self.targets, &caller, filter, &[])
+            .await
+            .map_err(|error| unavailable(&error))?;
         let external = self.external();
         let discovered = TargetDiscovery {
             active_targets: found.active.into_iter().map(|target| wire_target(target, &external)).collect(),
@@ -191,7 +192,8 @@ fn wire_target(target: api::ActiveTarget, external: &ExternalLabels) -> wire::Ac
 }
 
 fn wire_dropped(target: &api::DroppedTarget) -> wire::DroppedTarget {
-    wire::DroppedTarget { discovered_labels: Some(text_labels(&target.discovered_labels)) }
+    let labels = target.discovered_labels.iter().map(wire_label).collect();
+    wire::DroppedTarget { discovered_labels: Some(LabelSet { labels }) }
 }
 
 #[tonic::async_trait]

@@ -214,8 +214,17 @@ impl ScraperCluster {
 
     /// Asks a scraper for its targets.
     pub(crate) async fn targets(&self, running: &RunningScraper) -> TargetsResponse {
+        self.list_targets(running, TargetsRequest::default()).await
+    }
+
+    /// Asks a scraper for some of its targets.
+    pub(crate) async fn list_targets(
+        &self,
+        running: &RunningScraper,
+        request: TargetsRequest,
+    ) -> TargetsResponse {
         let channel = self.connector.channel(&running.address).expect("served");
-        let response = ScrapeClient::new(channel).targets(TargetsRequest {}).await.expect("answers");
+        let response = ScrapeClient::new(channel).targets(request).await.expect("answers");
         response.into_inner()
     }
 }

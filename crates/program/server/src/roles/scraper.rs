@@ -52,6 +52,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         remotes: builder.remotes()?,
         series_bytes_max: usize::try_from(memory::for_scraped_series_bytes(is_alone)).unwrap_or(usize::MAX),
         bodies_bytes_max: memory::for_scraped_bodies_bytes() as usize,
+        listed_bytes_max: (memory::for_listed_targets_bytes() as usize).min(ScraperConfig::LISTED_BYTES_MAX),
         waiting_samples_max: memory::for_waiting_samples_bytes(builder.settings.mode) as usize
             / ScraperConfig::WAITING_SAMPLE_BYTES,
         stores_samples: !builder.settings.is_agent,

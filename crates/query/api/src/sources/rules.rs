@@ -74,6 +74,27 @@ pub enum AlertList {
     Listed,
     /// Alerts are omitted: there may be many.
     LeftOut,
+    /// Each rule has at most this many, firing ones first, and the others are counted.
+    First(usize),
+}
+
+impl AlertList {
+    /// Returns the limit of [`Self::First`].
+    pub fn limit(self) -> Option<u64> {
+        match self {
+            Self::First(limit) => Some(limit as u64),
+            Self::Listed | Self::LeftOut => None,
+        }
+    }
+}
+
+/// How many alerts of a rule lie beyond the limit of [`AlertList::First`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct OmittedAlerts {
+    /// Those that fire.
+    pub firing: u64,
+    /// Those that are pending.
+    pub pending: u64,
 }
 
 /// The Alertmanagers that alerts are sent to.
@@ -92,6 +113,8 @@ pub struct Alertmanagers {
 pub struct Rule {
     /// Recording or alerting.
     pub kind: RuleKind,
+    /// The alerts that `kind` does not list because of a limit.
+    pub omitted_alerts: OmittedAlerts,
     /// The series it records, or the alert.
     pub name: String,
     /// Expression of the rule.
@@ -106,6 +129,21 @@ pub struct Rule {
     pub last_evaluation_ms: TimestampMs,
     /// Duration of the last evaluation.
     pub evaluation_seconds: f64,
+}
+
+impl Rule {
+    /// Applies the limit of [`AlertList::First`].
+    pub(crate) fn limit_alerts(&mut self, limit: usize) {
+        if let RuleKind::Alerting { alerts: Some(alerts), .. } = &mut self.kind
+            && alerts.len() > limit
+        {
+            alerts.sort_by_key(|alert| alert.state != "firing");
+            for alert in alerts.drain(limit..) {
+                self.omitted_alerts.firing += u64::from(alert.state == "firing");
+                self.omitted_alerts.pending += u64::from(alert.state != "firing");
+            }
+        }
+    }
 }
 
 /// Which clusters the rules of a group read.

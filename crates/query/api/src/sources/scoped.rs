@@ -4,7 +4,9 @@ use access::Caller;
 use model::Matcher;
 use storage::StorageError;
 
-use super::{AlertList, Rule, RuleGroups, RuleKind, RulesSource, Targets, TargetsMetadata, TargetsSource};
+use super::{
+    AlertList, Rule, RuleGroups, RuleKind, RulesSource, TargetFilter, Targets, TargetsMetadata, TargetsSource,
+};
 
 /// Returns the caller's targets of the named clusters. Dropped targets have no owner.
 ///
@@ -13,14 +15,18 @@ use super::{AlertList, Rule, RuleGroups, RuleKind, RulesSource, Targets, Targets
 pub async fn own_targets(
     source: &dyn TargetsSource,
     caller: &Caller,
+    mut filter: TargetFilter,
     clusters: &[String],
 ) -> Result<Targets, StorageError> {
-    let mut found = source.targets(clusters).await?;
+    if caller.own().limited().is_some() {
+        filter.dropped_max = Some(0);
+    }
+    let mut found = source.targets(&filter, clusters).await?;
+    found.apply(&filter);
     if caller.own().limited().is_some() {
         found
             .active
             .retain(|target| caller.own().contains(|label| target.labels.get(label).map(String::as_str)));
-        found.dropped.clear();
         found.unlisted_dropped.clear();
     }
     Ok(found)
@@ -81,6 +87,6 @@ fn keep_own(rule: &mut Rule, caller: &Caller, wanted: AlertList) -> bool {
         *state =
             if kept.iter().any(|alert| alert.state == "firing") { "firing" } else { "pending" }.to_owned();
     }
-    *alerts = (wanted == AlertList::Listed).then_some(kept);
+    *alerts = (wanted != AlertList::LeftOut).then_some(kept);
     is_own || has_alerts
 }

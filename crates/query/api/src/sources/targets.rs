@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use model::{Matcher, MetricMetadata, TimestampMs};
+use model::{LabelSet, Matcher, MetricMetadata, TimestampMs};
 use serde::Serialize;
 use storage::StorageError;
 
@@ -51,9 +51,23 @@ pub struct ActiveTarget {
 #[serde(rename_all = "camelCase")]
 pub struct DroppedTarget {
     /// Labels before relabeling.
-    pub discovered_labels: BTreeMap<String, String>,
+    #[serde(serialize_with = "as_json::labels")]
+    pub discovered_labels: LabelSet,
     /// Its scrape job.
     pub scrape_pool: String,
+}
+
+/// Which targets are asked for; by default all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TargetFilter {
+    /// Only those of this scrape job, unless it is empty.
+    pub scrape_pool: String,
+    /// Whether active targets are left out.
+    pub without_active: bool,
+    /// Whether the discovered labels of active targets are left out. They are most of a target's size.
+    pub without_discovered_labels: bool,
+    /// How many dropped targets are listed; the others are only counted.
+    pub dropped_max: Option<usize>,
 }
 
 /// Active and dropped targets.
@@ -63,13 +77,27 @@ pub struct Targets {
     pub active: Vec<ActiveTarget>,
     /// The targets that relabeling dropped.
     pub dropped: Vec<DroppedTarget>,
-    /// How many more were dropped in other clusters, by scrape pool.
+    /// How many more were dropped, by scrape pool.
     pub unlisted_dropped: BTreeMap<String, u64>,
     /// Warnings that name the scrapers that did not answer.
     pub warnings: Vec<String>,
 }
 
 impl Targets {
+    /// Removes what a filter does not ask for.
+    pub(crate) fn apply(&mut self, filter: &TargetFilter) {
+        let is_in_pool = |pool: &str| filter.scrape_pool.is_empty() || filter.scrape_pool == pool;
+        self.active.retain(|target| !filter.without_active && is_in_pool(&target.scrape_pool));
+        if filter.without_discovered_labels {
+            self.active.iter_mut().for_each(|target| target.discovered_labels.clear());
+        }
+        self.dropped.retain(|target| is_in_pool(&target.scrape_pool));
+        self.unlisted_dropped.retain(|pool, _| is_in_pool(pool));
+        let unlisted =
+            self.dropped.split_off(filter.dropped_max.unwrap_or(usize::MAX).min(self.dropped.len()));
+        self.add_unlisted(unlisted.into_iter().map(|target| (target.scrape_pool, 1)));
+    }
+
     /// Returns how many targets were dropped, by scrape pool.
     pub fn dropped_counts(&self) -> BTreeMap<String, u64> {
         let mut counts = self.unlisted_dropped.clone();
@@ -80,7 +108,7 @@ impl Targets {
         counts
     }
 
-    /// Counts more targets that were dropped in other clusters.
+    /// Counts more targets that were dropped and are not listed.
     pub fn add_unlisted(&mut self, counts: impl IntoIterator<Item = (String, u64)>) {
         for (pool, more) in counts {
             let count = self.unlisted_dropped.entry(pool).or_default();
@@ -148,11 +176,12 @@ pub struct RelabelRule {
 /// Provides the targets of the whole cluster.
 #[async_trait]
 pub trait TargetsSource: Send + Sync {
-    /// Returns all targets of the clusters that are named, or of all when none is.
+    /// Returns the targets of the clusters that are named, or of all when none is. There may be more than the filter asks for, since
+    /// other clusters and earlier releases do not apply it.
     ///
     /// # Errors
     /// When no member could be reached.
-    async fn targets(&self, clusters: &[String]) -> Result<Targets, StorageError>;
+    async fn targets(&self, filter: &TargetFilter, clusters: &[String]) -> Result<Targets, StorageError>;
 
     /// Returns the metadata of one family, or of all when the name is empty, from targets whose labels satisfy
     /// all matchers. Adds no further target after `limit` entries.

@@ -24,7 +24,8 @@ use crate::{
     ClusterStatus, DisplayedConfig, DroppedTarget, LimitedValue, MemberStatus, ProcessStatus, Queries,
     QueryApi, QueryContext, QueryLimits, QueryObserver, QueryPorts, QueryReport, RaftStatus, RelabelRule,
     RelabelStep, ReplicaStatus, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits,
-    ShardStatus, TRUNCATED, TargetMetadata, Targets, TargetsMetadata, TargetsSource, ViewSource,
+    ShardStatus, TRUNCATED, TargetFilter, TargetMetadata, Targets, TargetsMetadata, TargetsSource,
+    ViewSource,
 };
 
 /// The current time of the tests.
@@ -265,7 +266,7 @@ impl TargetsSource for TwoTargets {
         Ok(TargetsMetadata { entries, warnings: Vec::new() })
     }
 
-    async fn targets(&self, _: &[String]) -> Result<Targets, StorageError> {
+    async fn targets(&self, _: &TargetFilter, _: &[String]) -> Result<Targets, StorageError> {
         let label = |name: &str, value: &str| [(name.to_owned(), value.to_owned())].into();
         let active = ActiveTarget {
             scrape_pool: "node".into(),
@@ -281,8 +282,10 @@ impl TargetsSource for TwoTargets {
             scraper: "scraper-0".into(),
             ..ActiveTarget::default()
         };
-        let dropped =
-            DroppedTarget { scrape_pool: "node".into(), discovered_labels: label("__address__", "h:2") };
+        let dropped = DroppedTarget {
+            scrape_pool: "node".into(),
+            discovered_labels: LabelSet::from_pairs([("__address__", "h:2")]),
+        };
         Ok(Targets { active: vec![active], dropped: vec![dropped], ..Targets::default() })
     }
 
@@ -467,7 +470,7 @@ impl RulesSource for ThreeRules {
             keep_firing_for_seconds: 0.0,
             annotations: BTreeMap::from([("summary".into(), "It is down".into())]),
             state: "firing".into(),
-            alerts: (alerts == AlertList::Listed).then(|| vec![down]),
+            alerts: (alerts != AlertList::LeftOut).then(|| vec![down]),
         };
         let group = |name: &str, rules: Vec<Rule>| RuleGroup {
             name: name.into(),
