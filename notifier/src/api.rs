@@ -7,6 +7,7 @@ mod alerts;
 mod body;
 mod error;
 mod groups;
+mod listing;
 mod ownership;
 mod plan;
 mod query;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 
 use access::FollowedTenants;
 use alertmanager::{InhibitionIndex, SilenceIndex, message};
-use alertmanager_state::{AlertFingerprint, PostedAlert};
+use alertmanager_state::PostedAlert;
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, Uri, header};
@@ -31,11 +32,12 @@ use parking_lot::Mutex;
 use route_table::Access::{Read, ReadAll, Silence, Write};
 use route_table::{Endpoint, RouteTable, any, get};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use service::BlockingLimit;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use self::error::ApiError;
+pub(crate) use self::listing::LONG_LISTS_MAX;
 use crate::metrics::NotifierMetrics;
 use crate::setup::NotifierSetup;
 use crate::snapshot::NotifierSnapshot;
@@ -44,8 +46,10 @@ use crate::worker::FailureReasons;
 
 /// The maximum size of a request body.
 const BODY_BYTES_MAX: usize = 16 << 20;
-/// How many lists are made at once. Each holds its compiled filters and the JSON of all that it lists.
+/// How many lists are begun at once. Each holds its compiled filters meanwhile.
 pub(crate) const LISTINGS_MAX: usize = 4;
+const JSON_HEADERS: [(header::HeaderName, &str); 2] =
+    [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
 
 /// The state that the handlers share.
 pub(crate) struct AlertmanagerApi {
@@ -62,6 +66,8 @@ pub(crate) struct AlertmanagerApi {
     pub(crate) silences: Mutex<Arc<SilenceIndex>>,
     /// Allows [`LISTINGS_MAX`] at once.
     pub(crate) listings: BlockingLimit,
+    /// Allows [`LONG_LISTS_MAX`] at once.
+    pub(crate) long_lists: Arc<Semaphore>,
 }
 
 impl AlertmanagerApi {
@@ -150,8 +156,7 @@ pub(crate) fn retired_routes() -> RouteTable {
 
 /// Answers with JSON as Go writes it.
 fn respond_with(value: &impl Serialize) -> Response {
-    let headers = [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
-    (headers, message::to_json(value)).into_response()
+    (JSON_HEADERS, message::to_json(value)).into_response()
 }
 
 /// Formats a time for the API: always with milliseconds.
@@ -182,30 +187,4 @@ impl HidingState<'_> {
             inhibited_by: inhibitor.iter().map(ToString::to_string).collect(),
         }
     }
-}
-
-/// Returns an alert as the API shows it.
-fn displayed_alert(alert: &PostedAlert, hidden: &HiddenBy, muted_by: &[String], receivers: &[&str]) -> Value {
-    let is_active = hidden.silenced_by.is_empty() && hidden.inhibited_by.is_empty() && muted_by.is_empty();
-    let labels: message::TextMap =
-        alert.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let mut displayed = json!({
-        "annotations": *alert.annotations,
-        "endsAt": time(alert.ends_at),
-        "fingerprint": AlertFingerprint::from_labels(&alert.labels).to_string(),
-        "receivers": receivers.iter().map(|name| json!({ "name": name })).collect::<Vec<_>>(),
-        "startsAt": time(alert.starts_at),
-        "status": {
-            "inhibitedBy": hidden.inhibited_by,
-            "mutedBy": muted_by,
-            "silencedBy": hidden.silenced_by,
-            "state": if is_active { "active" } else { "suppressed" },
-        },
-        "updatedAt": time(alert.updated_at),
-        "labels": labels,
-    });
-    if !alert.generator_url.is_empty() {
-        displayed["generatorURL"] = json!(alert.generator_url);
-    }
-    displayed
 }

@@ -10,7 +10,7 @@ use model::TimestampMs;
 use operator::OperatorFollower;
 use route_table::RouteTable;
 use service::{BlockingLimit, ServiceContext};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tracing::warn;
 
@@ -86,6 +86,7 @@ impl NotifierRole {
             failures: self.failures.subscribe(),
             silences: parking_lot::Mutex::default(),
             listings: BlockingLimit::new(api::LISTINGS_MAX),
+            long_lists: Arc::new(Semaphore::new(api::LONG_LISTS_MAX)),
         }))
     }
 

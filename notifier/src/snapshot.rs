@@ -49,6 +49,11 @@ impl NotifierSnapshot {
         Self { view, setup, now, alerts, owners }
     }
 
+    /// Returns the name of a route's receiver.
+    pub(crate) fn receiver_of(&self, route: usize) -> &str {
+        &self.setup.config.receivers[self.setup.routes.route(route).receiver].name
+    }
+
     /// Calls a function with the inputs of a plan.
     pub(crate) fn look<T>(
         &self,

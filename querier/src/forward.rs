@@ -22,11 +22,11 @@ use cluster::{ClusterLevel, ControlState, MemberRole, rendezvous};
 use config::http_client::TlsClient;
 use config::{HttpUrl, UrlScheme};
 use http::header::{
-    CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, HeaderMap, HeaderName,
-    RETRY_AFTER, TE, TRANSFER_ENCODING, UPGRADE, WWW_AUTHENTICATE,
+    CACHE_CONTROL, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, HeaderMap,
+    HeaderName, RETRY_AFTER, TE, TRANSFER_ENCODING, UPGRADE, WWW_AUTHENTICATE,
 };
 use http::{HeaderValue, Method, StatusCode};
-use http_client::{HttpClientError, HttpClientSettings, HttpPool, HttpRequestHead};
+use http_client::{HttpClientError, HttpClientSettings, HttpPool, HttpRequestHead, HttpResponse};
 use model::ErrorKind;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -43,7 +43,7 @@ use crate::config::{QuerierConfig, WriteCredentials};
 
 /// The maximum body size, the same as on ingesters.
 const BODY_BYTES_MAX: usize = 32 << 20;
-/// The maximum response size; an ingester answers with a line or a list of pushed groups.
+/// The maximum size of a response that is not streamed; an ingester answers with a line or a list of pushed groups.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The timeout for all attempts together: longer than an ingester waits for its shards.
 const TIMEOUT: Duration = Duration::from_secs(40);
@@ -304,13 +304,18 @@ impl RequestForwarder {
                 headers.insert(name.clone(), value);
             }
         }
-        let body = connection.read(reply, RESPONSE_BYTES_MAX).await;
-        let body = body.map_err(|error| self.handle_connection_error(address, error))?;
-        if status == StatusCode::BAD_REQUEST && body == TLS_WANTED {
-            // The sender would think that it made a mistake, and drop its samples.
-            return Err(ForwardError::ExpectsTls { address: address.to_owned() });
-        }
-        let mut response = Response::new(Body::from(body));
+        let body = if request.method == Method::GET && is_streamed(&reply) {
+            relay_body(reply)
+        } else {
+            let body = connection.read(reply, RESPONSE_BYTES_MAX).await;
+            let body = body.map_err(|error| self.handle_connection_error(address, error))?;
+            if status == StatusCode::BAD_REQUEST && body == TLS_WANTED {
+                // The sender would think that it made a mistake, and drop its samples.
+                return Err(ForwardError::ExpectsTls { address: address.to_owned() });
+            }
+            Body::from(body)
+        };
+        let mut response = Response::new(body);
         *response.status_mut() = status;
         *response.headers_mut() = headers;
         Ok(response)
@@ -325,6 +330,21 @@ impl RequestForwarder {
     fn demote(&self, address: &str, duration: Duration) {
         self.demoted_until.lock().insert(address.to_owned(), Instant::now() + duration);
     }
+}
+
+/// Returns whether a member writes its response as it is read, as it does a long list of alerts.
+fn is_streamed(reply: &HttpResponse) -> bool {
+    reply.status() == StatusCode::OK
+        && reply.header(CONTENT_LENGTH).is_empty()
+        && reply.header(CONTENT_ENCODING).is_empty()
+}
+
+/// Passes a body on as the client reads it. If the member fails or falls silent, the body breaks off.
+fn relay_body(reply: HttpResponse) -> Body {
+    Body::from_stream(futures::stream::try_unfold(reply, |mut reply| async move {
+        let chunk = tokio::time::timeout(TIMEOUT, reply.chunk()).await??;
+        Ok::<_, axum::BoxError>(chunk.map(|chunk| (chunk, reply)))
+    }))
 }
 
 /// Asks the sender to retry later.

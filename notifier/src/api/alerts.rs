@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use access::Caller;
-use alertmanager::{InhibitionIndex, LastSteps};
+use alertmanager::{InhibitionIndex, LastSteps, SilenceIndex};
 use alertmanager_state::{ALERTS_MAX, AlertFingerprint, AlertMatcher, AlertmanagerCommand, PostedAlert};
 use axum::extract::{Query, Request, State};
 use axum::response::{IntoResponse, Response};
@@ -14,10 +14,12 @@ use service::WorkSize;
 
 use super::body::{self, BodyObject, ReceivedRequest, WRONG_FORM};
 use super::error::ApiError;
+use super::listing::{AlertJson, AlertLimit};
 use super::ownership::{ApiCaller, owns_alert};
 use super::query::{self, QueryParameters, ReceiverFilter, flag};
-use super::{AlertmanagerApi, HiddenBy, HidingState, displayed_alert, respond_with};
+use super::{AlertmanagerApi, HiddenBy, HidingState};
 use crate::metrics::StatusLabel;
+use crate::snapshot::NotifierSnapshot;
 
 /// The largest body of alerts that is read on an async thread: a few alerts, which take less time than waking another thread.
 const SMALL_BODY_BYTES_MAX: usize = 8 << 10;
@@ -30,6 +32,12 @@ pub(super) struct AlertFilter {
     with_active: bool,
     with_silenced: bool,
     with_inhibited: bool,
+}
+
+struct ListedAlert<'a> {
+    alert: &'a PostedAlert,
+    hidden: HiddenBy,
+    receivers: Vec<&'a str>,
 }
 
 impl AlertFilter {
@@ -73,28 +81,42 @@ pub(super) async fn list(
 
 fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiError> {
     let filter = AlertFilter::read(caller, parameters)?;
+    let limit = AlertLimit::read(parameters)?;
     let (snapshot, silences) = api.snapshot();
-    let mut found = snapshot.look(&silences, &LastSteps::default(), |look| {
+    api.respond_in_parts(|mut json| async move {
+        let alerts = select_alerts(&snapshot, silences, filter, limit);
+        json.raw("[");
+        for (position, listed) in alerts.iter().enumerate() {
+            json.begin_element(position).await;
+            json.serialize(&AlertJson::new(listed.alert, &listed.hidden, &[], &listed.receivers));
+        }
+        json.raw("]");
+        json.finish()
+    })
+}
+
+/// Returns the alerts of a list, ordered by fingerprint. It consumes the compiled patterns, so that a slow client does not keep them.
+fn select_alerts(
+    snapshot: &NotifierSnapshot,
+    silences: Arc<SilenceIndex>,
+    filter: AlertFilter,
+    mut limit: AlertLimit,
+) -> Vec<ListedAlert<'_>> {
+    let mut alerts = Vec::new();
+    snapshot.look(&silences, &LastSteps::default(), |look| {
         let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts, look.owners);
         let hiding = HidingState { silences: &silences, inhibitors, at: look.now };
-        let mut found: Vec<(AlertFingerprint, Value)> = Vec::new();
-        for alert in look.alerts {
+        for alert in &snapshot.alerts {
             let Some(hidden) = filter.find(alert, &hiding) else { continue };
             let routes = look.routes.for_alert(&alert.labels).into_iter();
-            let receivers: Vec<&str> = routes
-                .map(|route| look.config.receivers[look.routes.route(route).receiver].name.as_str())
-                .collect();
-            if filter.receivers.takes(look.config, &receivers) {
-                found.push((
-                    AlertFingerprint::from_labels(&alert.labels),
-                    displayed_alert(alert, &hidden, &[], &receivers),
-                ));
+            let receivers: Vec<&str> = routes.map(|route| snapshot.receiver_of(route)).collect();
+            if filter.receivers.takes(look.config, &receivers) && limit.admit(alert) {
+                alerts.push(ListedAlert { alert, hidden, receivers });
             }
         }
-        found
     });
-    found.sort_by_key(|(fingerprint, _)| *fingerprint);
-    Ok(respond_with(&found.into_iter().map(|(_, alert)| alert).collect::<Vec<_>>()))
+    alerts.sort_by_cached_key(|listed| AlertFingerprint::from_labels(&listed.alert.labels));
+    alerts
 }
 
 pub(super) async fn post(

@@ -1,6 +1,6 @@
 //! Handler for `/api/v2/alerts/groups`: lists alerts by their groups.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use access::Caller;
@@ -8,15 +8,23 @@ use alertmanager::message::{NotificationMessage, TextMap};
 use alertmanager::{AlertGroup, InhibitionIndex, LastSteps, PlannerInput, plan};
 use axum::extract::{Query, State};
 use axum::response::Response;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::alerts::AlertFilter;
 use super::error::ApiError;
+use super::listing::{AlertJson, ListWriter};
 use super::ownership::{ApiCaller, owns_alert};
 use super::query::{QueryParameters, flag};
-use super::{AlertmanagerApi, HidingState, displayed_alert, respond_with};
+use super::{AlertmanagerApi, HiddenBy, HidingState};
 use crate::rendering::render_route_labels;
 use crate::snapshot::NotifierSnapshot;
+
+struct ListedGroup {
+    group: AlertGroup,
+    /// The alerts that are asked for, by their index in the snapshot.
+    alerts: Vec<(usize, HiddenBy)>,
+    route_labels: TextMap,
+}
 
 pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
@@ -30,56 +38,87 @@ fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -
     let filter = AlertFilter::read(caller, parameters)?;
     let with_muted = flag(parameters, "muted");
     let (snapshot, silences) = api.snapshot();
-    let displayed = snapshot.look(&silences, &LastSteps::default(), |look| {
-        groups(&snapshot, look, &filter, with_muted, &api.external_url)
+    let mut groups = snapshot.look(&silences, &LastSteps::default(), |look| {
+        select_groups(&snapshot, look, &filter, &api.external_url)
     });
-    Ok(respond_with(&displayed))
+    api.respond_in_parts(|mut json| async move {
+        // An alert also names the receivers of muted groups that are not listed.
+        let receivers = collect_receivers(&snapshot, &groups);
+        groups.retain(|listed| with_muted || listed.group.muted_by.is_empty());
+        json.raw("[");
+        for (position, listed) in groups.iter().enumerate() {
+            json.begin_element(position).await;
+            write_group(&mut json, &snapshot, listed, &receivers).await;
+        }
+        json.raw("]");
+        json.finish()
+    })
 }
 
-fn groups(
+fn select_groups(
     snapshot: &NotifierSnapshot,
     look: &PlannerInput<'_>,
     filter: &AlertFilter,
-    with_muted: bool,
     external_url: &str,
-) -> Vec<Value> {
+) -> Vec<ListedGroup> {
     let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts, look.owners);
     let hiding = HidingState { silences: look.silences, inhibitors, at: look.now };
-    let mut found = Vec::new();
-    let mut receivers: HashMap<usize, Vec<&str>> = HashMap::new();
+    let mut groups = Vec::new();
     for group in plan(look).groups {
-        let receiver = look.config.receivers[look.routes.route(group.route).receiver].name.as_str();
-        if !filter.receivers.takes(look.config, &[receiver]) {
+        if !filter.receivers.takes(look.config, &[snapshot.receiver_of(group.route)]) {
             continue;
         }
         let alerts = group.alerts.iter().map(|grouped| grouped.alert);
         let alerts: Vec<_> =
             alerts.filter_map(|index| Some((index, filter.find(look.alerts[index], &hiding)?))).collect();
-        for (index, _) in &alerts {
-            receivers.entry(*index).or_default().push(receiver);
+        if alerts.is_empty() {
+            continue;
         }
-        if !alerts.is_empty() {
-            found.push((group, receiver, alerts));
+        // The labels of a route may be made of any alert of the group.
+        let is_own =
+            group.alerts.iter().all(|grouped| owns_alert(&filter.caller, look.alerts[grouped.alert]));
+        let route_labels =
+            if is_own { route_labels(snapshot, look, &group, external_url) } else { TextMap::new() };
+        groups.push(ListedGroup { group, alerts, route_labels });
+    }
+    groups
+}
+
+/// Returns the receivers of each alert, by its index.
+fn collect_receivers<'a>(snapshot: &'a NotifierSnapshot, groups: &[ListedGroup]) -> Vec<Vec<&'a str>> {
+    let mut receivers = vec![Vec::new(); snapshot.alerts.len()];
+    for listed in groups {
+        for (index, _) in &listed.alerts {
+            receivers[*index].push(snapshot.receiver_of(listed.group.route));
         }
     }
-    receivers.values_mut().for_each(|names| names.sort_unstable());
-    let wanted = found.into_iter().filter(|(group, _, _)| with_muted || group.muted_by.is_empty());
-    let displayed = wanted.map(|(group, receiver, alerts)| {
-        let displayed = alerts.iter().map(|(index, hidden)| {
-            displayed_alert(look.alerts[*index], hidden, &group.muted_by, &receivers[index])
-        });
-        let labels: TextMap =
-            group.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        // The labels of a route may be made of any alert of the group.
-        let is_own = group.alerts.iter().all(|grouped| owns_alert(&filter.caller, look.alerts[grouped.alert]));
-        json!({
-            "alerts": displayed.collect::<Vec<_>>(),
-            "labels": labels,
-            "receiver": { "name": receiver },
-            "routeLabels": if is_own { route_labels(snapshot, look, &group, external_url) } else { TextMap::new() },
-        })
-    });
-    displayed.collect()
+    receivers.iter_mut().for_each(|names| names.sort_unstable());
+    receivers
+}
+
+async fn write_group(
+    json: &mut ListWriter,
+    snapshot: &NotifierSnapshot,
+    listed: &ListedGroup,
+    receivers: &[Vec<&str>],
+) {
+    let ListedGroup { group, alerts, route_labels } = listed;
+    json.raw("{\"alerts\":[");
+    for (position, (index, hidden)) in alerts.iter().enumerate() {
+        json.begin_element(position).await;
+        json.serialize(&AlertJson::new(
+            &snapshot.alerts[*index],
+            hidden,
+            &group.muted_by,
+            &receivers[*index],
+        ));
+    }
+    json.raw("]");
+    json.end_object(&json!({
+        "labels": group.labels.iter().collect::<BTreeMap<_, _>>(),
+        "receiver": { "name": snapshot.receiver_of(group.route) },
+        "routeLabels": route_labels,
+    }));
 }
 
 /// Returns the labels of a group's route, rendered for its alerts. One that cannot be rendered is left out.

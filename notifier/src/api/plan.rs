@@ -8,17 +8,20 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use access::Caller;
-use alertmanager::{AlertGroup, AlertStatus, GroupedAlert, LastSteps, NotificationPlan, PlannerInput, plan};
+use alertmanager::{AlertGroup, AlertStatus, GroupedAlert, LastSteps, NotificationPlan, plan};
 use alertmanager_state::{AlertFingerprint, LogKey};
-use axum::extract::State;
+use axum::extract::{Query, State};
 use axum::response::Response;
 use serde_json::{Value, json};
 
 use super::error::ApiError;
+use super::listing::{AlertLimit, ListWriter};
 use super::ownership::{ApiCaller, owns_alert};
-use super::{AlertmanagerApi, respond_with, time};
+use super::query::QueryParameters;
+use super::{AlertmanagerApi, time};
 use crate::attempts::DeliveryFailure;
 use crate::queues::{DeliveryReport, IntegrationKey};
+use crate::snapshot::NotifierSnapshot;
 
 /// The key of a group, and its receiver.
 type GroupName<'a> = (&'a str, &'a str);
@@ -29,56 +32,86 @@ const HIDDEN: &str = "the reason is hidden, since it may quote another tenant's 
 pub(super) async fn show(
     State(api): State<Arc<AlertmanagerApi>>,
     ApiCaller(caller): ApiCaller,
+    Query(parameters): Query<QueryParameters>,
 ) -> Result<Response, ApiError> {
-    let failures = Arc::clone(&api.failures.borrow());
+    let limit = AlertLimit::read(&parameters)?;
+    let report = Arc::clone(&api.failures.borrow());
     api.list(move |api| {
         let (snapshot, silences) = api.snapshot();
-        Ok(respond_with(
-            &snapshot.look(&silences, &LastSteps::default(), |look| displayed(look, &failures, &caller)),
-        ))
+        let plan = snapshot.look(&silences, &LastSteps::default(), plan);
+        api.respond_in_parts(|json| async move {
+            write_plan(json, &snapshot, &plan, &report, &caller, limit).await
+        })
     })
     .await
 }
 
-fn displayed(look: &PlannerInput<'_>, report: &DeliveryReport, caller: &Caller) -> Value {
-    let plan = plan(look);
-    let is_own = |grouped: &GroupedAlert| owns_alert(caller, look.alerts[grouped.alert]);
-    let receiver_of =
-        |group: &AlertGroup| look.config.receivers[look.routes.route(group.route).receiver].name.as_str();
-    // An error may quote any alert of its group.
-    let shared = plan.groups.iter().filter(|group| !group.alerts.iter().all(is_own));
-    let shared: HashSet<GroupName<'_>> =
-        shared.map(|group| (group.key.as_str(), receiver_of(group))).collect();
-    let failures = failures(&plan, report, &shared, caller);
+async fn write_plan(
+    mut json: ListWriter,
+    snapshot: &NotifierSnapshot,
+    plan: &NotificationPlan,
+    report: &DeliveryReport,
+    caller: &Caller,
+    mut limit: AlertLimit,
+) -> Vec<u8> {
+    let mut is_listed = Vec::with_capacity(snapshot.alerts.len());
+    for alert in &snapshot.alerts {
+        is_listed.push(owns_alert(caller, alert) && !alert.is_resolved(snapshot.now) && limit.admit(alert));
+    }
+    let is_own = |grouped: &GroupedAlert| owns_alert(caller, &snapshot.alerts[grouped.alert]);
+    let mut groups = Vec::new();
+    let mut shared = HashSet::new();
+    for group in &plan.groups {
+        // An error may quote any alert of its group.
+        if !group.alerts.iter().all(is_own) {
+            shared.insert((group.key.as_str(), snapshot.receiver_of(group.route)));
+        }
+        if caller.tenant().is_none() || group.alerts.iter().any(is_own) {
+            groups.push(group);
+        }
+    }
+    let failures = failures(plan, report, &shared, caller);
     let template_errors = template_errors(report, &shared);
-    let groups =
-        plan.groups.iter().filter(|group| caller.tenant().is_none() || group.alerts.iter().any(is_own)).map(
-            |group| {
-                let receiver = receiver_of(group);
-                let alerts = group
-                    .alerts
-                    .iter()
-                    .filter(|grouped| is_own(grouped) && !look.alerts[grouped.alert].is_resolved(look.now));
-                let key = (group.key.as_str(), receiver);
-                let alerts = alerts.map(|grouped| {
-                    let mut displayed = status(&grouped.status);
-                    displayed["fingerprint"] =
-                        json!(AlertFingerprint::from_labels(&look.alerts[grouped.alert].labels).to_string());
-                    displayed
-                });
-                json!({
-                    "key": group.key,
-                    "receiver": receiver,
-                    "failures": failures.get(&key).cloned().unwrap_or_default(),
-                    "templateErrors": template_errors.get(&key).cloned().unwrap_or_default(),
-                    "mutedBy": group.muted_by,
-                    "lastLookAt": group.flushed_at.map(time),
-                    "nextLookAt": time(group.next_flush),
-                    "alerts": alerts.collect::<Vec<_>>(),
-                })
-            },
-        );
-    json!({ "groups": groups.collect::<Vec<_>>() })
+    json.raw("{\"groups\":[");
+    for (position, group) in groups.into_iter().enumerate() {
+        let receiver = snapshot.receiver_of(group.route);
+        let key = (group.key.as_str(), receiver);
+        json.begin_element(position).await;
+        json.raw("{\"alerts\":");
+        write_statuses(&mut json, snapshot, group, &is_listed).await;
+        json.end_object(&json!({
+            "key": group.key,
+            "receiver": receiver,
+            "failures": failures.get(&key).cloned().unwrap_or_default(),
+            "templateErrors": template_errors.get(&key).cloned().unwrap_or_default(),
+            "mutedBy": group.muted_by,
+            "lastLookAt": group.flushed_at.map(time),
+            "nextLookAt": time(group.next_flush),
+        }));
+    }
+    json.raw("]");
+    let omitted = limit.into_omitted();
+    json.end_object(&if omitted.is_empty() { json!({}) } else { json!({ "omittedAlerts": omitted }) });
+    json.finish()
+}
+
+/// Writes what became of the alerts of a group. `is_listed` has an entry for each alert of the snapshot.
+async fn write_statuses(
+    json: &mut ListWriter,
+    snapshot: &NotifierSnapshot,
+    group: &AlertGroup,
+    is_listed: &[bool],
+) {
+    let alerts: Vec<&GroupedAlert> = group.alerts.iter().filter(|grouped| is_listed[grouped.alert]).collect();
+    json.raw("[");
+    for (position, grouped) in alerts.into_iter().enumerate() {
+        json.begin_element(position).await;
+        let mut displayed = status(&grouped.status);
+        let fingerprint = AlertFingerprint::from_labels(&snapshot.alerts[grouped.alert].labels);
+        displayed["fingerprint"] = json!(fingerprint.to_string());
+        json.serialize(&displayed);
+    }
+    json.raw("]");
 }
 
 /// Returns the failed notifications by group, and those that wait behind a failure. `shared` has the groups with alerts that

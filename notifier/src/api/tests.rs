@@ -1,11 +1,13 @@
 //! Sends the API the requests that Alertmanager 0.33 got, and compares the responses with the recorded ones.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use jiff::Timestamp;
+use serde_json::Value;
 use tower::ServiceExt;
 
 use super::*;
@@ -148,4 +150,68 @@ async fn listings_follow_the_silences() {
         let expected = if is_silenced { json!([id]) } else { json!([]) };
         assert_eq!(alerts[0]["status"]["silencedBy"], expected, "{pattern}");
     }
+}
+
+/// Returns routes that know one alert named `Other`, and 300 named `Storm`, whose list has several parts.
+async fn router_in_a_storm() -> Router {
+    let router = router();
+    let mut alerts = vec![json!({ "labels": { "alertname": "Other", "pod": "other" } })];
+    for pod in 0..300 {
+        let labels = json!({ "alertname": "Storm", "pod": format!("{pod:03}") });
+        alerts.push(json!({ "labels": labels, "annotations": { "text": "<".repeat(1000) } }));
+    }
+    let post = json!({ "path": "/api/v2/alerts", "body": json!(alerts).to_string() });
+    assert_eq!(ask(&router, &post, &[]).await.0, 200);
+    router
+}
+
+/// Reads a list, and checks that it has the bytes of one that is written whole.
+async fn read_list(router: &Router, path: &str) -> Value {
+    let (status, text) = ask(router, &json!({ "path": format!("/api/v2/{path}") }), &[]).await;
+    assert_eq!(status, 200, "{text}");
+    let list = serde_json::from_str(&text).expect("JSON");
+    assert!(message::to_json(&list) == text.as_bytes(), "{path} has other bytes");
+    list
+}
+
+fn collect_fingerprints<'a>(lists: impl IntoIterator<Item = &'a Value>) -> BTreeSet<String> {
+    let alerts = lists.into_iter().flat_map(|list| list.as_array().expect("a list"));
+    alerts.map(|alert| alert["fingerprint"].to_string()).collect()
+}
+
+fn alerts_of(groups: &Value) -> impl Iterator<Item = &Value> {
+    groups.as_array().expect("a list").iter().map(|group| &group["alerts"])
+}
+
+#[tokio::test]
+async fn long_lists_are_complete_unless_a_limit_is_given() {
+    let router = router_in_a_storm().await;
+    let all = collect_fingerprints([&read_list(&router, "alerts").await]);
+    assert_eq!(all.len(), 301);
+    assert_eq!(collect_fingerprints(alerts_of(&read_list(&router, "alerts/groups").await)), all);
+    assert_eq!(collect_fingerprints(alerts_of(&read_list(&router, "alerts/plan").await["groups"])), all);
+
+    let first = read_list(&router, "alerts?alert_limit=2").await;
+    let pods = first.as_array().expect("a list").iter().filter_map(|alert| alert["labels"]["pod"].as_str());
+    assert_eq!(pods.collect::<BTreeSet<_>>(), ["000", "001", "other"].into());
+    let plan = read_list(&router, "alerts/plan?alert_limit=2").await;
+    assert_eq!(collect_fingerprints(alerts_of(&plan["groups"])), collect_fingerprints([&first]));
+    assert_eq!(plan["omittedAlerts"], json!({ "Storm": 298 }));
+}
+
+#[tokio::test]
+async fn clients_that_do_not_read_hold_up_only_other_long_lists() {
+    let router = router_in_a_storm().await;
+    let open = async || {
+        let request = Request::get("/api/v2/alerts").body(Body::empty()).expect("a request");
+        router.clone().oneshot(request).await.expect("an answer")
+    };
+    let mut unread = Vec::new();
+    for _ in 0..LONG_LISTS_MAX {
+        unread.push(open().await);
+    }
+    assert_eq!(open().await.status(), 503);
+    read_list(&router, "alerts?alert_limit=2").await;
+    to_bytes(unread.remove(0).into_body(), usize::MAX).await.expect("a body");
+    assert_eq!(open().await.status(), 200);
 }

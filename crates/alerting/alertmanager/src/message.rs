@@ -246,10 +246,15 @@ pub fn format_time(time: Option<TimestampMs>) -> String {
 /// Writes a value as Go writes JSON, which escapes what HTML would understand; with a line feed at the end.
 pub fn to_json(value: &impl Serialize) -> Vec<u8> {
     let mut json = Vec::new();
-    let mut serializer = serde_json::Serializer::with_formatter(&mut json, HtmlSafeJson);
-    value.serialize(&mut serializer).expect("maps have texts as keys, so all of it is JSON");
+    write_json(&mut json, value);
     json.push(b'\n');
     json
+}
+
+/// Appends a value as [`to_json`] writes it, without the newline.
+pub fn write_json(json: &mut Vec<u8>, value: &impl Serialize) {
+    let mut serializer = serde_json::Serializer::with_formatter(json, HtmlSafeJson);
+    value.serialize(&mut serializer).expect("maps have texts as keys, so all of it is JSON");
 }
 
 /// Escapes while it writes, so that a large message is in memory once.
