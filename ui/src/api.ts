@@ -360,6 +360,8 @@ export interface Rule {
   state?: string;
   duration?: number;
   alerts?: Alert[];
+  /** Those beyond `alert_limit`. */
+  omittedAlerts?: { firing: number; pending: number };
 }
 
 /** The cluster that evaluates a rule group. */

@@ -89,4 +89,15 @@ await play({
     const silence = await page.getByRole('link', { name: 'Silence', exact: true }).boundingBox();
     assert.ok(silence.x + silence.width <= 1440, `Silence is at ${silence.x}`);
   },
+
+  async 'load only the first alerts of a large rule, until all are asked for'(page, look) {
+    const more = range(30).map((at) => ({ ...dataPoints[0], attributes: [{ key: 'instance', value: { stringValue: `late-${at}` } }] }));
+    await post('api/v1/otlp/v1/metrics', { resourceMetrics: [{ scopeMetrics: [{ metrics: [{ name: 'disk_filling', gauge: { dataPoints: more } }] }] }] });
+    await page.goto(`${norn}/alerts`);
+    await page.getByRole('button', { name: /2,000 firing, .*30 more not loaded/ }).waitFor();
+    assert.match(await page.getByRole('region', { name: 'Totals' }).innerText(), /Firing\s+5,03\d/);
+    await look('not-loaded');
+    await page.getByRole('button', { name: 'Load all alerts' }).click();
+    await page.getByRole('button', { name: /2,030 firing/ }).waitFor();
+  },
 });

@@ -6,6 +6,8 @@ import { ApiError, base, type Labels } from '../api';
 import { quoted } from '../format';
 
 const EVERY_MS = 5000;
+/** How many alerts of one rule or name the pages load, unless somebody asks for all. */
+export const ALERT_LIMIT = 2000;
 
 export interface Matcher {
   name: string;
@@ -65,6 +67,8 @@ export interface PlannedGroup {
 
 export interface Plan {
   groups: PlannedGroup[];
+  /** How many alerts of each name lie beyond `alert_limit`. */
+  omittedAlerts?: Record<string, number>;
 }
 
 /** Asks `path` below `/api/v2/`; `body` is sent as JSON. */

@@ -14,6 +14,8 @@ export interface Delivery {
 
 export class Knowledge {
   readonly alerts: KnownAlert[];
+  /** How many more alerts of each name there are. */
+  readonly omitted: Map<string, number>;
   private readonly byFingerprint: Map<string, KnownAlert>;
   private readonly silences: Map<string, Silence>;
   private readonly fates = new Map<string, { group: PlannedGroup; fate: Fate }[]>();
@@ -23,6 +25,7 @@ export class Knowledge {
 
   constructor(alerts: KnownAlert[], plan: Plan, silences: Silence[]) {
     this.alerts = alerts;
+    this.omitted = new Map(Object.entries(plan.omittedAlerts ?? {}));
     this.byFingerprint = new Map(alerts.map((alert) => [alert.fingerprint, alert]));
     this.silences = new Map(silences.map((silence) => [silence.id, silence]));
     for (const alert of alerts) append(this.byName, alert.labels.alertname ?? '', alert);
@@ -78,10 +81,11 @@ function withSilences(fate: Fate, by: string[]): Fate {
 }
 
 /** `knowledge` is missing where this server has no Alertmanager, and while `isPending`. */
-export function useKnowledge(): { knowledge: Knowledge | undefined; isPending: boolean; error: unknown } {
-  const alerts = useV2<KnownAlert[]>('alerts');
+export function useKnowledge(limit: number | undefined): { knowledge: Knowledge | undefined; isPending: boolean; error: unknown } {
+  const query = limit === undefined ? '' : `?alert_limit=${limit}`;
+  const alerts = useV2<KnownAlert[]>(`alerts${query}`);
   const isThere = alerts.data !== undefined;
-  const plan = useV2<Plan>('alerts/plan', isThere);
+  const plan = useV2<Plan>(`alerts/plan${query}`, isThere);
   const silences = useV2<Silence[]>('silences', isThere);
   const error = alerts.error ?? plan.error ?? silences.error;
   const knowledge = useMemo(() => alerts.data && plan.data && silences.data && new Knowledge(alerts.data, plan.data, silences.data), [alerts.data, plan.data, silences.data]);

@@ -7,8 +7,8 @@ import { Pill } from '../parts';
 import type { Fate, KnownAlert, PlannedGroup } from './api';
 import type { Knowledge } from './knowledge';
 
-export function Notified({ known, knowledge }: { known: KnownAlert | undefined; knowledge: Knowledge }) {
-  if (!known) return <Pill>not received yet</Pill>;
+export function Notified({ name, known, knowledge }: { name: string; known: KnownAlert | undefined; knowledge: Knowledge }) {
+  if (!known) return <Pill>{knowledge.omitted.has(name) ? 'not loaded' : 'not received yet'}</Pill>;
   return knowledge.deliveries(known).map(({ group, fate, hasFailed }) => (
     <div key={group.key + group.receiver} style={{ marginBottom: 4 }}>
       {group.receiver} {hasFailed ? <Pill tone="bad">failed</Pill> : <Pill tone={TONES[fate.state]}>{NAMES[fate.state]}</Pill>}

@@ -44,6 +44,8 @@ export interface AlertGroup {
   sources: RuleSource[];
   /** The most urgent first. */
   alerts: Triaged[];
+  /** How many more there are, which were not loaded. */
+  omitted: { firing: number; pending: number };
 }
 
 export interface FleetView {
@@ -54,14 +56,20 @@ export interface FleetView {
 
 export function triage(ruleGroups: RuleGroup[], knowledge: Knowledge | undefined, { areMany, isOwnChosen }: FleetView): AlertGroup[] {
   const claimed = new Set<KnownAlert>();
+  const ruleNames = new Set<string>();
+  const partlyLoaded = new Set<string>();
   const groups = new Map<string, AlertGroup>();
-  const groupOf = (key: string, name: string) => groups.get(key) ?? groups.set(key, { key, name, sources: [], alerts: [] }).get(key)!;
+  const groupOf = (key: string, name: string) => groups.get(key) ?? groups.set(key, { key, name, sources: [], alerts: [], omitted: { firing: 0, pending: 0 } }).get(key)!;
   // The API lists the own cluster first, so its rules claim an alert before an equal one of another cluster can.
   for (const { key, source } of keyedRules(ruleGroups)) {
     const { cluster } = source.group;
     const isRemote = cluster ? !cluster.own : areMany;
     const group = groupOf(key, source.rule.name);
     group.sources.push(source);
+    group.omitted.firing += source.rule.omittedAlerts?.firing ?? 0;
+    group.omitted.pending += source.rule.omittedAlerts?.pending ?? 0;
+    if (!isRemote) ruleNames.add(source.rule.name);
+    if (!isRemote && source.rule.omittedAlerts?.firing) partlyLoaded.add(source.rule.name);
     for (const alert of source.rule.alerts ?? []) {
       const found = knowledge?.find(alert.labels);
       // Another cluster's alert is known here only if that cluster sends it here.
@@ -74,7 +82,13 @@ export function triage(ruleGroups: RuleGroup[], knowledge: Knowledge | undefined
   for (const known of isOwnChosen ? (knowledge?.alerts ?? []) : []) {
     const { labels, annotations, startsAt } = known;
     const name = labels.alertname ?? '';
+    // It may be one of those that its rule did not list.
+    if (partlyLoaded.has(name)) continue;
     if (!claimed.has(known)) groupOf(name, name).alerts.push(triaged({ labels, annotations, state: 'firing', activeAt: startsAt, value: '' }, false, known, knowledge));
+  }
+  for (const [name, omitted] of knowledge?.omitted ?? []) {
+    const posted = groups.get(name);
+    if (posted && !ruleNames.has(name)) posted.omitted.firing = omitted;
   }
   return [...groups.values()].map((group) => ({ ...group, alerts: group.alerts.toSorted((a, b) => a.rank - b.rank) }));
 }

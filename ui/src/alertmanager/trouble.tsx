@@ -6,14 +6,14 @@ import type { RuleGroup } from '../api';
 import { useClusters, useOwnAmongMany } from '../clusters/known';
 import { count, plural } from '../format';
 import { Long, Notice } from '../parts';
-import { type Plan, useV2 } from './api';
+import { ALERT_LIMIT, type Plan, useV2 } from './api';
 
 /** How many receivers or rules a notice names. */
 const NAMED_MAX = 3;
 
 /** Shows nothing where this server has no Alertmanager. It counts groups, so it also tells of failed messages about resolved alerts. */
 export function FailedNotifications() {
-  const { data } = useV2<Plan>('alerts/plan');
+  const { data } = useV2<Plan>(`alerts/plan?alert_limit=${ALERT_LIMIT}`);
   const own = useOwnAmongMany();
   const failures = (data?.groups ?? []).flatMap(({ receiver, failures: failed = [] }) => failed.map((failure) => ({ receiver, ...failure })));
   if (failures.length === 0) return null;

@@ -7,6 +7,7 @@ import { Link } from 'react-router';
 
 import { useAddressField } from '../address';
 import type { RulesAndAlarms } from '../alarms';
+import { ALERT_LIMIT } from '../alertmanager/api';
 import { readFilter } from '../alertmanager/filter';
 import { Group, severityTone } from '../alertmanager/group';
 import { type Knowledge, useKnowledge } from '../alertmanager/knowledge';
@@ -16,7 +17,7 @@ import { useApi } from '../api';
 import { LinksThere, otherClusters } from '../clusters/elsewhere';
 import { useClusters, useIsOwnChosen, useOwnAmongMany } from '../clusters/known';
 import { count, plural } from '../format';
-import { Answered, Empty, Fault, Loading, Page, Pill, Stats } from '../parts';
+import { Answered, Empty, Fault, Loading, Notice, Page, Pill, Stats } from '../parts';
 
 const EVERY_MS = 5000;
 /** How many groups are listed at first. */
@@ -35,18 +36,19 @@ const STATES = {
 const STATE_CHOICES = [{ value: '', label: 'all' }, ...Object.keys(STATES)];
 
 export default function AlertsPage() {
-  const answer = useApi<RulesAndAlarms>('rules', { type: 'alert' }, EVERY_MS);
-  const { knowledge, isPending, error } = useKnowledge();
+  const [limit, setLimit] = useState<number | undefined>(ALERT_LIMIT);
+  const answer = useApi<RulesAndAlarms>('rules', { type: 'alert', ...(limit && { alert_limit: String(limit) }) }, EVERY_MS);
+  const { knowledge, isPending, error } = useKnowledge(limit);
   return (
     <Page title="Alerts">
       <FailedNotifications />
       {error ? <Fault error={error} title="Notification status is unavailable" /> : null}
-      <Answered of={answer}>{(listed) => (isPending ? <Loading /> : <Overview listed={listed} knowledge={knowledge} />)}</Answered>
+      <Answered of={answer}>{(listed) => (isPending ? <Loading /> : <Overview listed={listed} knowledge={knowledge} onLoadAll={() => setLimit(undefined)} />)}</Answered>
     </Page>
   );
 }
 
-function Overview({ listed, knowledge }: { listed: RulesAndAlarms; knowledge: Knowledge | undefined }) {
+function Overview({ listed, knowledge, onLoadAll }: { listed: RulesAndAlarms; knowledge: Knowledge | undefined; onLoadAll: () => void }) {
   const ruleGroups = useMemo(() => [...listed.groups, ...(listed.alarms ?? [])], [listed]);
   const areMany = useClusters().known.areMany || ruleGroups.some(({ cluster }) => cluster?.own === false);
   const isOwnChosen = useIsOwnChosen() || ruleGroups.some(({ cluster }) => cluster?.own);
@@ -59,7 +61,8 @@ function Overview({ listed, knowledge }: { listed: RulesAndAlarms; knowledge: Kn
       <FailingRules groups={ruleGroups} />
       {alerts.length > 0 ? (
         <>
-          <Totals alerts={alerts} hasAlertmanager={knowledge !== undefined && alerts.some((alert) => !alert.isRemote || alert.known)} />
+          <NotLoaded groups={groups} knowledge={knowledge} onLoadAll={onLoadAll} />
+          <Totals groups={groups} alerts={alerts} hasAlertmanager={knowledge !== undefined && alerts.some((alert) => !alert.isRemote || alert.known)} />
           <Filtered groups={groups} alerts={alerts} knowledge={knowledge} areMany={areMany} />
         </>
       ) : (
@@ -71,8 +74,24 @@ function Overview({ listed, knowledge }: { listed: RulesAndAlarms; knowledge: Kn
   );
 }
 
-function Totals({ alerts, hasAlertmanager }: { alerts: Triaged[]; hasAlertmanager: boolean }) {
+/** Names the alerts of which there are too many to load every few seconds. */
+function NotLoaded({ groups, knowledge, onLoadAll }: { groups: AlertGroup[]; knowledge: Knowledge | undefined; onLoadAll: () => void }) {
+  const partial = groups.filter(({ omitted }) => omitted.firing + omitted.pending > 0);
+  const names = new Set([...partial.map(({ name }) => name), ...(knowledge?.omitted.keys() ?? [])]);
+  if (names.size === 0) return null;
+  return (
+    <Notice tone="warn" title={`Only the first ${count(ALERT_LIMIT)} alerts of ${[...names].join(', ')} are loaded`}>
+      The totals of firing and pending alerts include the others. The filter and all other numbers do not.{' '}
+      <Button size="compact-sm" variant="default" onClick={onLoadAll}>
+        Load all alerts
+      </Button>
+    </Notice>
+  );
+}
+
+function Totals({ groups, alerts, hasAlertmanager }: { groups: AlertGroup[]; alerts: Triaged[]; hasAlertmanager: boolean }) {
   const total = (state: keyof typeof STATES) => count(alerts.filter(STATES[state]).length);
+  const withOmitted = (state: 'firing' | 'pending') => count(groups.reduce((sum, { omitted }) => sum + omitted[state], alerts.filter(STATES[state]).length));
   const own = useOwnAmongMany();
   const here = own ? ` in ${own.name}` : '';
   const unknown = alerts.filter((alert) => alert.isDeliveryUnknown);
@@ -81,8 +100,8 @@ function Totals({ alerts, hasAlertmanager }: { alerts: Triaged[]; hasAlertmanage
     <section className="rows totals" aria-label="Totals">
       <Stats
         of={[
-          ['Firing', total('firing')],
-          ['Pending', total('pending')],
+          ['Firing', withOmitted('firing')],
+          ['Pending', withOmitted('pending')],
           ...(hasAlertmanager
             ? ([
                 [`Undelivered${here}`, <span key="undelivered" className={alerts.some(STATES.undelivered) ? 'bad-text' : ''}>{total('undelivered')}</span>],

@@ -1,14 +1,18 @@
 // What was discovered, with the labels before relabeling and what relabeling made of them.
 
-import { TextInput } from '@mantine/core';
+import { Button, TextInput } from '@mantine/core';
 import { useState } from 'react';
 
 import { type Labels, type Targets, useApi } from '../api';
 import { useClusters, useOwnAmongMany } from '../clusters/known';
-import { plural } from '../format';
+import { count, plural } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill } from '../parts';
 
 const EVERY_MS = 15_000;
+/** How many dropped targets are loaded unless one job is chosen. Kubernetes can have hundreds of thousands. */
+const DROPPED_LIMIT = 1000;
+/** With more targets than this, the jobs share that many rows at first. */
+const ROWS = 100;
 
 interface Found {
   pool: string;
@@ -78,13 +82,30 @@ function Steps({ of }: { of: Found }) {
   );
 }
 
+/** Counts the dropped targets of each job that the limit has left out. */
+function countUnloaded({ droppedTargets, droppedTargetCounts }: Targets): Map<string, number> {
+  // Those of other clusters are counted too, but never listed.
+  if (droppedTargets.length === 0) return new Map();
+  const counts = new Map(Object.entries(droppedTargetCounts));
+  for (const { scrapePool } of droppedTargets) counts.set(scrapePool, (counts.get(scrapePool) ?? 0) - 1);
+  return new Map([...counts].filter(([, left]) => left > 0));
+}
+
 export default function DiscoveryPage() {
   const [text, setText] = useState('');
   const own = useOwnAmongMany();
   const { areMany } = useClusters().known;
-  const targets = useApi<Targets>('targets', {}, EVERY_MS);
+  const [job, setJob] = useState('');
+  const targets = useApi<Targets>('targets', job ? { scrapePool: job } : { dropped_limit: String(DROPPED_LIMIT) }, EVERY_MS);
   return (
     <Page title="Service discovery">
+      {job && (
+        <div className="actions">
+          <Button variant="default" onClick={() => setJob('')}>
+            Only job {job} ×
+          </Button>
+        </div>
+      )}
       <Answered of={targets}>
         {(told) => {
           const all: Found[] = [
@@ -93,7 +114,8 @@ export default function DiscoveryPage() {
           ];
           if (all.length === 0) return <Empty title="Nothing was discovered">Name targets under scrape_configs in the configuration file.</Empty>;
           const found = all.filter((one) => JSON.stringify([one.discovered, one.labels]).toLowerCase().includes(text.toLowerCase()));
-          const pools = [...new Set(found.map((one) => one.pool))].sort();
+          const unloaded = job ? new Map<string, number>() : countUnloaded(told);
+          const pools = [...new Set([...found.map((one) => one.pool), ...unloaded.keys()])].sort();
           return (
             <>
               <TextInput label="Filter" placeholder="part of a label or value" value={text} onChange={(e) => setText(e.currentTarget.value)} maw={420} />
@@ -104,7 +126,15 @@ export default function DiscoveryPage() {
                 const dropped = rows.filter((one) => one.labels === null).length;
                 return (
                   <Card key={pool} title={pool} aside={`${plural(rows.length - dropped, 'target')} scraped${areMany && dropped === 0 ? '' : `, ${dropped} dropped`}`}>
-                    <DataTable label={`Discovered for ${pool}`} rows={rows} columns={COLUMNS} id={(_, at) => String(at)} isWide />
+                    {rows.length > 0 && <DataTable key={`${job} ${found.length > ROWS}`} label={`Discovered for ${pool}`} rows={rows} {...(found.length > ROWS && { rowsAtFirst: Math.ceil((ROWS * rows.length) / found.length) })} columns={COLUMNS} id={(_, at) => String(at)} isWide />}
+                    {unloaded.has(pool) && (
+                      <div className="actions">
+                        {count(unloaded.get(pool)!)} more dropped, which the filter does not search.
+                        <Button size="compact-sm" variant="default" onClick={() => setJob(pool)}>
+                          Load this job
+                        </Button>
+                      </div>
+                    )}
                   </Card>
                 );
               })}

@@ -10,6 +10,8 @@ import { ago, quoted, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill, Yaml } from '../parts';
 
 const EVERY_MS = 5000;
+/** With more targets than this, the jobs share that many rows at first. Targets that are down come first. */
+const ROWS = 300;
 
 const COLUMNS: Column<Target>[] = [
   {
@@ -59,7 +61,7 @@ export default function TargetsPage() {
     );
   const words = useDeferredValue(text.toLowerCase().split(/\s+/).filter(Boolean));
   const own = useOwnAmongMany();
-  const targets = useApi<Targets>('targets', { state: 'active' }, EVERY_MS);
+  const targets = useApi<Targets>('targets', { state: 'active', discovered_labels: 'false' }, EVERY_MS);
   return (
     <Page title="Targets">
       <Answered of={targets}>
@@ -85,7 +87,7 @@ export default function TargetsPage() {
               <div role="status" className="visually-hidden">{found.length} targets shown</div>
               {found.length === 0 && <Empty title="No target matches the filter">There are {all.length} in all.</Empty>}
               {pools.map((name) => {
-                const rows = found.filter((target) => target.scrapePool === name);
+                const rows = found.filter((target) => target.scrapePool === name).toSorted((a, b) => Number(b.health === 'down') - Number(a.health === 'down'));
                 if (rows.length === 0) return null;
                 const up = rows.filter((target) => target.health === 'up').length;
                 return (
@@ -102,7 +104,7 @@ export default function TargetsPage() {
                     }
                   >
                     {rows.some((target) => !target.remote) && <More title={own ? `Configuration in ${own.name}` : 'Configuration'}>{() => <JobConfig job={name} />}</More>}
-                    <DataTable label={`Targets of ${name}`} rows={rows} columns={COLUMNS} id={(target, at) => `${target.scrapeUrl} ${at}`} />
+                    <DataTable key={String(found.length > ROWS)} label={`Targets of ${name}`} rows={rows} {...(found.length > ROWS && { rowsAtFirst: Math.ceil((ROWS * rows.length) / found.length) })} columns={COLUMNS} id={(target, at) => `${target.scrapeUrl} ${at}`} />
                   </Card>
                 );
               })}
