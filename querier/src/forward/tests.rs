@@ -221,3 +221,24 @@ async fn the_refusal_of_a_second_copy_does_not_win() {
     });
     assert_eq!(forward("").send(&[slow_address, busy_address], &a_push()).await.status(), 204);
 }
+
+#[tokio::test]
+async fn a_long_list_is_passed_on_as_it_arrives_and_breaks_off_with_its_source() {
+    use futures::{StreamExt as _, stream};
+
+    let failure = Arc::new(tokio::sync::Notify::new());
+    let list = async |State(failure): State<Arc<tokio::sync::Notify>>| {
+        let end = async move {
+            failure.notified().await;
+            Err(std::io::Error::other("the member fails"))
+        };
+        Body::from_stream(stream::iter([Ok("[")]).chain(stream::once(end)))
+    };
+    let member = serve(Router::new().fallback(list).with_state(Arc::clone(&failure))).await;
+    let request =
+        ForwardedRequest { path_and_query: "/api/v2/alerts".to_owned(), ..ForwardedRequest::default() };
+    let mut body = forward("").send(&[member], &request).await.into_body().into_data_stream();
+    assert_eq!(body.next().await.expect("a part").expect("it has arrived"), "[");
+    failure.notify_one();
+    assert!(body.next().await.expect("it does not end like a complete list").is_err());
+}

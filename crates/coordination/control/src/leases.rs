@@ -315,4 +315,17 @@ mod tests {
         table.clear();
         assert_eq!(table.oldest_version(&state), None);
     }
+
+    #[test]
+    fn heartbeats_that_found_no_majority_keep_a_membership() {
+        let mut state = bootstrapped();
+        let (node, epoch) = join(&mut state, "a", MemberRole::Scraper);
+        let silent = join(&mut state, "b", MemberRole::Scraper);
+        let table = LeaseTable::default();
+        let now = Instant::now();
+        let lease = Duration::from_secs(5);
+        assert_eq!(table.lapsed(&state, lease, now), []);
+        table.note_alive(node, epoch, now + lease * 10);
+        assert_eq!(table.lapsed(&state, lease, now + lease * 11), [silent]);
+    }
 }

@@ -9,7 +9,7 @@ use http::Request;
 use http::header;
 use model::ErrorKind;
 
-use crate::tests::support::{Counts, Memory, counted_routes, routes, send};
+use crate::tests::support::{Counts, Memory, counted_routes, limited_routes, routes, send};
 
 async fn fetch(memory: Memory, path: &str) -> (u16, String) {
     let request = Request::get(format!("/api/v1/{path}")).body(Body::empty()).expect("a sound request");
@@ -145,6 +145,7 @@ async fn rules_have_prometheus_s_shape_and_are_filtered() {
         r#""activeAt":"1970-01-01T00:00:01.5Z","keepFiringSince":"1970-01-01T00:00:02Z","value":"5e+00"}]"#
     );
     let without_alerts = alerting.replace("ALERTS", "null");
+    let counted = alerting.replace("ALERTS", r#"[],"omittedAlerts":{"firing":1,"pending":0}"#);
     let alerting = alerting.replace("ALERTS", active);
     let a = recording("a:down", "");
     let b = recording("b:down", r#""labels":{"severity":"info"},"#);
@@ -159,6 +160,8 @@ async fn rules_have_prometheus_s_shape_and_are_filtered() {
         ("?file=&file[]=&rule_group[]=&rule_name[]=&type=", format!("{first},{second}")),
         ("?type=alert", group("first", &alerting)),
         ("?type=alert&exclude_alerts=true", group("first", &without_alerts)),
+        ("?type=alert&alert_limit=0", group("first", &counted)),
+        ("?type=alert&alert_limit=1", group("first", &alerting)),
         ("?type=record&rule_group[]=first", group("first", &a)),
         ("?rule_name[]=b:down&rule_name[]=x", group("second", &b)),
         ("?match[]=%7Bseverity=~%22info|none%22%7D", group("second", &b)),
@@ -503,4 +506,39 @@ async fn queries_are_taken_apart() {
         r#","offset":0,"range":3600000,"startOrEnd":"end","step":0,"timestamp":null,"type":"subquery"}"#;
     let expected = format!("{{\"expr\":{}{subquery}", selector("a"));
     check("parse_query?query=a[1h:step()]@end()", &expected).await;
+}
+
+#[tokio::test]
+async fn dropped_targets_beyond_the_limit_are_counted() {
+    let data = r#"{"activeTargets":[],"droppedTargets":[],"droppedTargetCounts":{"node":1}}"#;
+    check("targets?state=dropped&dropped_limit=0", data).await;
+}
+
+#[tokio::test]
+async fn a_long_result_is_written_as_it_is_read_and_stays_reserved_until_then() {
+    use axum::body::HttpBody as _;
+    use tower::ServiceExt as _;
+
+    let limits = crate::QueryLimits { points_max: 100_000, ..crate::QueryLimits::default() };
+    let (routes, queries) =
+        limited_routes(Memory::new(), Arc::default(), promql::EngineConfig::default(), limits);
+    let points: Vec<String> = (1..=100_000).map(|second| format!(r#"[{second},"1"]"#)).collect();
+    let result = format!(r#"[{{"metric":{{}},"values":[{}]}}]"#, points.join(","));
+    let expected = format!(r#"{{"status":"success","data":{{"resultType":"matrix","result":{result}}}}}"#);
+    for encoding in ["identity", "gzip"] {
+        let request = Request::get("/api/v1/query_range?query=vector(1)&start=1&end=100000&step=1");
+        let request =
+            request.header(header::ACCEPT_ENCODING, encoding).body(Body::empty()).expect("a sound request");
+        let body = routes.clone().oneshot(request).await.expect("it answers").into_body();
+        assert_eq!(body.size_hint().exact(), None);
+        // Compressed, all of it may fit into the part that is written ahead.
+        assert!(encoding == "gzip" || queries.engine().memory().used() > 0);
+        let bytes = axum::body::to_bytes(body, usize::MAX).await.expect("a body");
+        let text = match encoding {
+            "gzip" => std::io::read_to_string(flate2::read::GzDecoder::new(&bytes[..])),
+            _ => std::io::read_to_string(&bytes[..]),
+        };
+        assert!(text.expect("text") == expected, "{encoding} has other bytes");
+        assert_eq!(queries.engine().memory().used(), 0);
+    }
 }
