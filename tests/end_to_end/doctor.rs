@@ -213,9 +213,17 @@ fn a_check_without_the_secrets_warns_and_checks_the_rest() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     let text = "rule_files: [rules.yml]\nnorn: {objstore_file: a, alertmanager: {config_file: b}, \
-                cluster: {key_file: c, tls: {cert_file: d, key_file: e, ca_file: f}}}";
+                cluster: {key_file: c, tls: {cert_file: d, key_file: e, ca_file: f}}, global: {cluster_files: [others.yml]}}";
+    fs::write(dir.join("others.yml"), "[{name: us, addresses: ['127.0.0.1:1'], tls: {ca_file: g}}]")
+        .expect("a file");
     fs::write(dir.join("norn.yml"), text).expect("a file");
-    let keys = ["objstore_file", "alertmanager.config_file", "cluster.key_file", "cluster.tls"];
+    let keys = [
+        "objstore_file",
+        "alertmanager.config_file",
+        "cluster.key_file",
+        "cluster.tls",
+        "global.cluster_files",
+    ];
     for (expression, code) in [("up", 0), ("sum(", 1)] {
         let rules = format!("groups: [{{name: g, rules: [{{record: a, expr: '{expression}'}}]}}]");
         fs::write(dir.join("rules.yml"), rules).expect("a file");

@@ -48,7 +48,7 @@ impl ListenerTls {
 
 impl ServerTls {
     /// Returns the files that it names.
-    pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+    pub fn files(&self) -> impl Iterator<Item = &PathBuf> {
         let identity = self.identity_files.iter().flat_map(|(certificate, key)| [certificate, key]);
         self.authorities_file.iter().chain(identity)
     }

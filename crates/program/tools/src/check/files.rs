@@ -6,6 +6,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
+use config::norn::{GlobalConfig, parse_clusters};
 use config::objstore::ObjstoreSource;
 use config::rules::{RuleConfig, RuleFile, UnknownKeys};
 use config::{HttpClient, NornConfig};
@@ -195,7 +196,29 @@ fn leave_out_absent_secrets(mut norn: NornConfig, warnings: &mut Vec<String>) ->
         ObjstoreSource::Inline(_) => false,
     });
     norn.alertmanager_file.take_if(|file| warn_if_absent("norn.alertmanager.config_file", file));
+    leave_out_absent_certificates(&mut norn.global, |file| warn_if_absent("norn.global.cluster_files", file));
     norn
+}
+
+/// Replaces each file of clusters that names an absent certificate by its entries, without that certificate. A file that cannot be read stays,
+/// so that the check reports it.
+fn leave_out_absent_certificates(global: &mut GlobalConfig, mut is_absent: impl FnMut(&Path) -> bool) {
+    for pattern in std::mem::take(&mut global.cluster_files) {
+        for file in expand(&pattern).unwrap_or_else(|_| vec![pattern.clone()]) {
+            let text = config::read_text(&file).unwrap_or_default();
+            let mut clusters =
+                parse_clusters(&text, file.parent().unwrap_or(Path::new("."))).unwrap_or_default();
+            let mut lacks_any = false;
+            for cluster in &mut clusters {
+                lacks_any |= cluster.tls.take_if(|tls| tls.files().any(|file| is_absent(file))).is_some();
+            }
+            if lacks_any {
+                global.clusters.extend(clusters);
+            } else {
+                global.cluster_files.push(file);
+            }
+        }
+    }
 }
 
 /// Reads the files that list targets; a missing one is only a warning.
