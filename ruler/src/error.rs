@@ -48,6 +48,15 @@ pub enum RulerError {
         /// How many series the result has.
         series: usize,
     },
+    /// The ruler is too near its memory limit for a result.
+    #[error("the ruler has no memory for the {series} series of this rule")]
+    Memory {
+        /// How many series the result has.
+        series: usize,
+        /// How full the process is.
+        #[source]
+        source: storage::MemoryError,
+    },
     /// The rule's tenant writes faster than its limit allows, so the result is not stored.
     #[error("{0}")]
     TenantRate(String),

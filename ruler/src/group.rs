@@ -4,6 +4,7 @@
 //! Invariant: `previous` holds, for each rule, the series that were written and have not been ended by a staleness marker;
 //! `inherited` those of the group that was replaced by this one.
 
+mod memory;
 mod run;
 
 use std::collections::HashSet;
@@ -14,7 +15,7 @@ use config::rules::RuleConfig;
 use model::{Epoch, LabelSet, TimestampMs};
 use service::chain;
 use session::{ClusterSession, LiveMembership, LossLog, SessionError};
-use storage::Appender;
+use storage::{Appender, MemoryPool};
 use tracing::warn;
 
 use self::run::{GroupLost, SlotTotals};
@@ -38,6 +39,7 @@ pub(crate) struct GroupEvaluator {
     pub(crate) status: SharedStatus,
     alerts: GroupAlerts,
     recorder: GroupRecorder,
+    memory: Arc<MemoryPool>,
     previous: Vec<HashSet<LabelSet>>,
     inherited: HashSet<LabelSet>,
     /// The rules, by index, of which another ruler may have left series open.
@@ -71,6 +73,7 @@ impl GroupEvaluator {
         (metrics, status): (GroupMetrics, SharedStatus),
         alerts: GroupAlerts,
         recorder: GroupRecorder,
+        memory: Arc<MemoryPool>,
     ) -> Self {
         let GroupEndings { group, session, appender, .. } = endings.clone();
         let unlisted = (0..group.rules.len()).collect();
@@ -85,6 +88,7 @@ impl GroupEvaluator {
             status,
             alerts,
             recorder,
+            memory,
             previous,
             inherited,
             unlisted,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use service::ServiceContext;
 use session::ClusterSession;
-use storage::Appender;
+use storage::{Appender, MemoryPool};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -39,6 +39,7 @@ pub(crate) struct WorkerPorts {
     pub(crate) metrics: RulerMetrics,
     pub(crate) senders: Arc<AlertSenders>,
     pub(crate) gaps: DataGaps,
+    pub(crate) memory: Arc<MemoryPool>,
     pub(crate) tenants: access::FollowedTenants,
     pub(crate) configured: ConfiguredGroups,
     pub(crate) former_rules: Arc<FormerRules>,
@@ -240,8 +241,14 @@ impl GroupWorkers {
             metrics: metrics.catch_up(group),
             status: status.clone(),
         };
-        let evaluator =
-            GroupEvaluator::new(endings, queriers, (metrics.group(group), status.clone()), alerts, recorder);
+        let evaluator = GroupEvaluator::new(
+            endings,
+            queriers,
+            (metrics.group(group), status.clone()),
+            alerts,
+            recorder,
+            Arc::clone(&self.ports.memory),
+        );
         GroupWorker { evaluator, schedule, lease: group.lease(), catch_up }
     }
 }

@@ -9,7 +9,7 @@ use proto::connect::MESSAGE_BYTES_MAX;
 use proto::rules::rules_server::RulesServer;
 use service::ServiceContext;
 use session::ClusterSession;
-use storage::Appender;
+use storage::{Appender, MemoryPool};
 use tokio::sync::watch;
 use tonic::service::Routes;
 use tracing::warn;
@@ -74,6 +74,7 @@ impl RulerRole {
         appenders: RulerAppenders,
         alertmanagers: AlertmanagerAccess,
         operator: Option<OperatorFollower>,
+        memory: Arc<MemoryPool>,
     ) -> Result<Self, RulerError> {
         let first = service::blocking(|| RuleFiles::read(config)).await;
         let first = first.map_err(|_| RulerError::Worker("reading rule files"))??;
@@ -92,6 +93,7 @@ impl RulerRole {
             metrics,
             senders: Arc::clone(&senders),
             gaps: DataGaps::default(),
+            memory,
             tenants: operator.as_ref().and_then(OperatorFollower::tenants),
             former_rules: Arc::new(FormerRules::new(configured.clone())),
             catch_up: CatchUpPorts::new(appenders.late, configured.clone(), first.config.catch_up_max_age),

@@ -54,7 +54,9 @@ pub(crate) async fn run(environment: SimulationEnvironment, process: RulerProces
     let dialer =
         StreamDialer::dialing(move |_| Ok(Box::new(alertmanager::connect(ruler_environment.clone()))));
     let alertmanagers = AlertmanagerAccess { dialer, ..AlertmanagerAccess::default() };
-    let ruler = RulerRole::build(config(), &context, session.clone(), results, alertmanagers, None).await;
+    let memory = storage::MemoryPool::new(u64::MAX);
+    let ruler =
+        RulerRole::build(config(), &context, session.clone(), results, alertmanagers, None, memory).await;
     let ruler = ruler.expect("the rules are valid");
     ruler.start();
     use_lost_leases(&environment, &session).await;

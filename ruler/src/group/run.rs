@@ -1,7 +1,7 @@
 //! Evaluates a run of rules of which none depends on another.
 //!
 //! 1. Their queries run concurrently.
-//! 2. Each result is turned into series as soon as it arrives, and its alerts are sent.
+//! 2. Each result is turned into series as soon as it arrives, if the process has `memory` for that, and its alerts are sent.
 //! 3. The series of several rules are appended at the same time, so that they share log entries and disk syncs. Each rule still has an
 //!    append of its own, and so its own errors.
 
@@ -16,11 +16,12 @@ use futures::future::join_all;
 use model::{LabelSet, SampleValue, TimestampMs, stale_nan};
 use service::chain;
 use session::LiveMembership;
-use storage::AppendOutcome;
+use storage::{AppendOutcome, MemoryReservation, ReaderClass};
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
 use super::GroupEvaluator;
+use super::memory::estimate_bytes;
 use crate::RulerError;
 use crate::load::LoadedGroup;
 use crate::query::{LiveQueriers, QuerySample};
@@ -61,6 +62,7 @@ struct RuleWrite {
     markers: RuleSeries,
     /// The labels of `series`.
     returned: HashSet<LabelSet>,
+    reservation: MemoryReservation,
 }
 
 impl GroupEvaluator {
@@ -119,6 +121,7 @@ impl GroupEvaluator {
     ) -> Result<RuleWrite, RulerError> {
         let index = progress.index;
         let group = Arc::clone(&self.group);
+        let reservation = self.reserve_memory(index, result.as_deref().unwrap_or_default())?;
         let series = match &group.rules[index] {
             RuleConfig::Recording(rule) => self.recorder.name_results(rule, result?).await?,
             RuleConfig::Alerting(rule) => {
@@ -137,7 +140,17 @@ impl GroupEvaluator {
         // Series are remembered from before they are stored until their markers are, so they are ended even after an
         // interruption.
         self.previous[index].extend(returned.iter().cloned());
-        Ok(RuleWrite { series, markers, returned })
+        Ok(RuleWrite { series, markers, returned, reservation })
+    }
+
+    /// Reserves the memory for a rule's result. A refusal leaves its series and alerts as they are.
+    fn reserve_memory(&self, index: usize, result: &[QuerySample]) -> Result<MemoryReservation, RulerError> {
+        let alerts_max = alerts::RuleOptions { limit: self.group.limit, ..Default::default() }.alerts_max();
+        let bytes = estimate_bytes(&self.group.rules[index], result, self.previous[index].len(), alerts_max);
+        let mut reservation = self.memory.query_for(ReaderClass::Rule, u64::MAX, None).empty();
+        // Growing by nothing is never refused, so an empty result frees the rule's state however full the process is.
+        reservation.grow(bytes).map_err(|source| RulerError::Memory { series: result.len(), source })?;
+        Ok(reservation)
     }
 
     /// Evaluates an alerting rule, and sends its alerts. They do not wait for their series, which may take long to store, or fail.
@@ -182,7 +195,7 @@ impl GroupEvaluator {
     async fn store(
         &self,
         mut progress: RuleProgress,
-        RuleWrite { series, markers, returned }: RuleWrite,
+        RuleWrite { series, markers, returned, reservation }: RuleWrite,
         time_ms: TimestampMs,
     ) -> (RuleProgress, Result<(HashSet<LabelSet>, AppendOutcome), RulerError>) {
         let began = Instant::now();
@@ -194,6 +207,7 @@ impl GroupEvaluator {
             Ok((returned, outcome))
         };
         let stored = stored.await;
+        drop(reservation);
         progress.took += began.elapsed();
         (progress, stored)
     }

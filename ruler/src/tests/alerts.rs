@@ -228,3 +228,30 @@ async fn alerts_follow_their_rules_among_namesakes() {
         stop(context).await;
     }
 }
+
+#[tokio::test]
+async fn a_rule_that_outgrows_the_memory_fails_alone_and_keeps_its_alerts() {
+    let mut bench = RulerBench::new(&format!("{ONE_ALERT}  - {{record: small, expr: one}}\n"));
+    bench.memory = storage::MemoryPool::within(u64::MAX, &storage::MemoryAccount::new(100_000, || 0));
+    let is_storm = Arc::new(AtomicBool::new(false));
+    let storms = Arc::clone(&is_storm);
+    bench.add_querier("q", move |query, _| {
+        let instances = if query != "one" && storms.load(Ordering::Relaxed) { 1..100 } else { 0..1 };
+        Ok(instances.map(|number| (set(&[("instance", &number.to_string())]), 0.0)).collect())
+    });
+    let (context, ruler) = bench.start("r").await;
+    until(|| active_at(&ruler).is_some()).await;
+    let active_at_ms = active_at(&ruler);
+    let rule = |index: usize| ruler.groups().remove(0).rules.remove(index);
+
+    is_storm.store(true, Ordering::Relaxed);
+    until(|| rule(0).last_error.starts_with("the ruler has no memory for the 99 series")).await;
+    let failed_ms = rule(0).last_evaluation_ms;
+    until(|| rule(1).last_evaluation_ms > failed_ms).await;
+    assert_eq!((rule(0).alerts.len(), rule(1).last_error.as_str()), (1, ""));
+
+    is_storm.store(false, Ordering::Relaxed);
+    until(|| rule(0).last_error.is_empty()).await;
+    assert_eq!(active_at(&ruler), active_at_ms);
+    stop(context).await;
+}

@@ -111,6 +111,7 @@ pub(super) struct RulerBench {
     /// Takes the place of the one that records events.
     pub(super) appender: Option<Arc<dyn Appender>>,
     pub(super) late_appender: Option<Arc<dyn Appender>>,
+    pub(super) memory: Arc<storage::MemoryPool>,
     pub(super) connector: Connector,
     pub(super) control: MemControl,
     sender: mpsc::UnboundedSender<RulerEvent>,
@@ -135,6 +136,7 @@ impl RulerBench {
             catch_up_max_age: None,
             appender: None,
             late_appender: None,
+            memory: storage::MemoryPool::new(u64::MAX),
             connector,
             control,
             sender,
@@ -208,7 +210,8 @@ impl RulerBench {
         let appenders = RulerAppenders { current: self.appender.clone().unwrap_or(recorder), late };
         let clusters = context.metrics().register(KubernetesClusters::register);
         let alertmanagers = AlertmanagerAccess { clusters, ..AlertmanagerAccess::default() };
-        RulerRole::build(self.config(), context, session, appenders, alertmanagers, None).await
+        RulerRole::build(self.config(), context, session, appenders, alertmanagers, None, self.memory.clone())
+            .await
     }
 
     /// Starts a ruler; the context stops it.

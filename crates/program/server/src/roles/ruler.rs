@@ -28,7 +28,9 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let current = Arc::new(ForwardingAppender::new(writer.clone(), builder.remotes()?));
     let appenders = RulerAppenders { current, late: writer };
     let alertmanagers = AlertmanagerAccess { clusters: builder.clusters(), ..AlertmanagerAccess::default() };
-    let ruler = RulerRole::build(config, builder.context, session, appenders, alertmanagers, operator).await;
+    let memory = storage::MemoryPool::within(u64::MAX, &builder.process.memory);
+    let ruler =
+        RulerRole::build(config, builder.context, session, appenders, alertmanagers, operator, memory).await;
     let ruler =
         Arc::new(ruler.map_err(|error| FatalError::usage(format!("rules: {}", service::chain(&error))))?);
     builder.reloaded().ruler = Some(Arc::clone(&ruler));
