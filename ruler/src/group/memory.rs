@@ -59,7 +59,7 @@ pub(super) fn estimate_bytes(
 
 fn size_bytes(sample: &QuerySample) -> usize {
     match &sample.value {
-        SampleValue::Float(_) => sample.labels.size_bytes(),
-        SampleValue::Histogram(histogram) => sample.labels.size_bytes() + histogram.size_bytes(),
+        SampleValue::Float(_) => sample.labels.as_bytes().len(),
+        SampleValue::Histogram(histogram) => sample.labels.as_bytes().len() + histogram.size_bytes(),
     }
 }
