@@ -47,19 +47,6 @@ class Placement(unittest.TestCase):
 
 
 class Volumes(unittest.TestCase):
-    def test_blocks_get_half_of_the_own_store(self) -> None:
-        cases: list[tuple[Tree, str | None]] = [
-            ({}, f"{10 << 30}B"),
-            ({"minio": {"size": "1.5T"}}, "750000000000B"),
-            ({"minio": {"size": 8_000_000_000}}, "4000000000B"),
-            ({"retention": {"size": "15GB"}}, "15GB"),
-            ({"prometheusConfig": {"storage": {"tsdb": {"retention": {"size": "15GB"}}}}}, None),
-            ({"minio": {"enabled": False}}, None),
-        ]
-        for values, expected in cases:
-            storage = Release(preset("minio"), values).file("norn.yml")["norn"]["storage"]
-            self.assertEqual(storage.get("retention_size"), expected)
-
     def test_the_keys_of_the_bucket_follow_their_secret(self) -> None:
         release = Release(BUCKET, {"separateRoles": True, "objectStore": {"existingSecret": "keys"}})
         for name in ("norn-ingester", "norn-gateway", "norn-compactor"):

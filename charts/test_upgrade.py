@@ -1,6 +1,7 @@
 """Upgrades from the packaged charts of releases. A file answers `lookup` in place of the API server; scenarios.py asks a real one."""
 
 import json
+import re
 import shutil
 import tempfile
 import unittest
@@ -36,6 +37,14 @@ class Upgrade(unittest.TestCase):
 
     def upgrade(self, installed: Release, *layers: Tree) -> Release:
         (self.new / "sets.json").write_text(json.dumps(installed.named("StatefulSet")))
+        return Release(*layers, chart=self.new)
+
+    def install(self, kinds: list[str], *layers: Tree) -> Release:
+        """Installs into a cluster without sets, in which a lookup finds objects of these kinds."""
+        template = (CHART / "templates/_config.tpl").read_text()
+        answered = re.sub(r'\(lookup "v1" "(\w+)"[^)]*\)', lambda found: json.dumps(found[1] in kinds), template)
+        (self.new / "templates/_config.tpl").write_text(answered)
+        (self.new / "sets.json").write_text("{}")
         return Release(*layers, chart=self.new)
 
     def assert_applies(self, before: Release, after: Release) -> None:
@@ -120,12 +129,27 @@ class Upgrade(unittest.TestCase):
         reused = self.upgrade(Release(preset("minio", self.old), chart=self.old), preset("minio", self.old))
         self.assertRegex(reused.notes, "withdrawn quay.io/minio/minio.*Set minio.image")
 
+    def test_blocks_get_half_of_a_new_store(self) -> None:
+        cases: list[tuple[Tree, str | None]] = [
+            ({}, f"{10 << 30}B"),
+            ({"minio": {"size": "1.5T"}}, "750000000000B"),
+            ({"minio": {"size": 8_000_000_000}}, "4000000000B"),
+            ({"retention": {"size": "15GB"}}, "15GB"),
+            ({"prometheusConfig": {"storage": {"tsdb": {"retention": {"size": "15GB"}}}}}, None),
+            ({"minio": {"enabled": False}}, None),
+        ]
+        for values, expected in cases:
+            storage = self.install(["Namespace"], preset("minio"), values).file("norn.yml")["norn"]["storage"]
+            self.assertEqual(storage.get("retention_size"), expected)
+
     def test_a_store_without_a_size_limit_gets_only_a_warning(self) -> None:
         earlier = self.upgrade(Release(preset("minio", self.old), chart=self.old), preset("minio"))
-        for release in (earlier, self.upgrade(earlier, preset("minio"))):
+        without_lookup = Release(preset("minio"))
+        on_kept_volume = self.install(["ServiceAccount", "PersistentVolumeClaim"], preset("minio"))
+        for release in (earlier, self.upgrade(earlier, preset("minio")), without_lookup, on_kept_volume):
             self.assertNotIn("retention_size", release.file("norn.yml")["norn"]["storage"])
             self.assertIn("Set retention.size", release.notes)
-        limited = self.upgrade(Release(preset("minio")), preset("minio"))
+        limited = self.upgrade(self.install(["ServiceAccount"], preset("minio")), preset("minio"))
         self.assertIn("retention_size", limited.file("norn.yml")["norn"]["storage"])
 
     def test_a_pinned_image_gets_no_command_that_it_lacks(self) -> None:

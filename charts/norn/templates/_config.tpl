@@ -90,10 +90,19 @@ norn:
 {{- if and $seconds (lt $seconds (mul 15 $units.d)) }}15d{{ end -}}
 {{- end }}
 
-{{/* Not empty for a store that was installed without a size limit. Giving it one now could delete samples. */}}
+{{/* Not empty if Helm can ask the cluster, and finds no volume of the store. Argo CD and `helm template` cannot ask. */}}
+{{- define "norn.isMinioNew" -}}
+{{- $canAsk := or (lookup "v1" "ServiceAccount" .Release.Namespace "default") (lookup "v1" "Namespace" "" "kube-system") -}}
+{{- $claim := printf "data-%s-0" (include "norn.minio" .) -}}
+{{ if and $canAsk (not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim)) }}true{{ end }}
+{{- end }}
+
+{{/* Not empty for a store that may have been installed without a size limit. Giving it one now could delete samples. */}}
 {{- define "norn.isMinioUnlimited" -}}
 {{- with (include "norn.lookupSet" (dict "root" . "name" (include "norn.minio" .)) | fromJson).metadata -}}
 {{ if not (hasKey (default dict .annotations) "norn/size-limit") }}true{{ end }}
+{{- else -}}
+{{ if not (include "norn.isMinioNew" .) }}true{{ end }}
 {{- end -}}
 {{- end }}
 

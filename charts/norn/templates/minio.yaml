@@ -27,7 +27,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "norn.metadata" (dict "root" . "name" $name "component" "minio") | nindent 2 }}
-  {{- if not (include "norn.isMinioUnlimited" .) }}
+  {{- if and (not .Values.retention.size) (include "norn.minioLimit" .) }}
   annotations: {norn/size-limit: "true"}
   {{- end }}
 spec:
