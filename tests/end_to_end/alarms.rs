@@ -122,7 +122,8 @@ async fn start(dir: &Path, receivers: &Receivers) -> (LocalCluster, ScrapeTarget
 /// Waits until the list behind the page Alerts has an alarm, and returns its group.
 async fn until_listed(api: &ApiClient, name: &str) -> Value {
     until(&format!("{name} to be listed"), async || {
-        let data = api.data("/api/v1/rules", &[("type", "alert"), ("rule_name[]", name)]).await?;
+        // The response may warn of a ruler or a cluster that is away.
+        let data = api.json(&format!("/api/v1/rules?type=alert&rule_name[]={name}")).await?["data"].take();
         assert_eq!(data["groups"], Value::Array(Vec::new()), "an alarm is not a rule");
         data["alarms"].get(0).cloned().ok_or_else(|| data.to_string())
     })
