@@ -168,7 +168,7 @@ async fn survivors_tell_of_a_lost_majority_and_resolve_nothing() {
     for alarm in receivers.until_received("NornControlGroupUnavailable").await {
         let runbook = alarm["annotations"]["runbook_url"].as_str().expect("a link");
         let page = reqwest::get(runbook).await.expect("a survivor serves it").text().await.expect("text");
-        assert!(page.contains(">NornControlGroupUnavailable</h1>"), "{runbook}: {page}");
+        assert!(page.starts_with("# NornControlGroupUnavailable\n"), "{runbook}: {page}");
     }
     until_listed(&cluster.api(), "NornControlGroupUnavailable").await;
     receivers.assert_errors_fire();

@@ -3,8 +3,8 @@
 //! All links are relative, so they work below any prefix of a proxy. A link to a file that the binary lacks becomes text.
 
 use axum::extract::Path;
-use axum::http::StatusCode;
-use axum::response::Html;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{Html, IntoResponse as _, Response};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use route_table::{Access, Endpoint, RouteTable, get};
 
@@ -18,8 +18,8 @@ pub struct Manual(pub &'static [(&'static str, &'static str)]);
 impl Manual {
     /// Returns the route that `runbook_url` points to, and the one that its links do.
     pub(crate) fn routes(self) -> RouteTable {
-        let runbook = async move |Path(file): Path<String>| {
-            self.render(&format!("runbooks/{file}"), "../").map(Html).ok_or(NOT_FOUND)
+        let runbook = async move |Path(file): Path<String>, headers: HeaderMap| {
+            self.serve_runbook(&format!("runbooks/{file}"), &headers).ok_or(NOT_FOUND)
         };
         let page = async move |Path(page): Path<String>| {
             self.render(&page, &"../".repeat(page.split('/').count())).map(Html).ok_or(NOT_FOUND)
@@ -29,6 +29,16 @@ impl Manual {
                 .serve(get(runbook)),
             Endpoint::new(Access::Read, "/docs/{*page}", "Show a page of the manual").serve(get(page)),
         ])
+    }
+
+    /// Answers a browser with HTML, and a program with Markdown, as earlier releases did.
+    fn serve_runbook(self, page: &str, headers: &HeaderMap) -> Option<Response> {
+        let vary = [(header::VARY, "Accept")];
+        let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+        if accepted.is_some_and(|types| types.contains("text/html")) {
+            return Some((vary, Html(self.render(page, "../")?)).into_response());
+        }
+        Some((vary, self.find(page)?.replace("](../", "](../docs/")).into_response())
     }
 
     /// Returns a page as HTML. `root` leads from the page's URL to the server's.
