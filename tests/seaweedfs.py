@@ -36,7 +36,7 @@ def running(log_name: str, *command: str) -> Iterator[None]:
 
 
 def run(*command: str) -> bool:
-    return subprocess.run(command, env=ENVIRONMENT).returncode == 0
+    return subprocess.run(command, env=ENVIRONMENT, check=False).returncode == 0
 
 
 def until(what: str, holds: Callable[[], object]) -> None:
