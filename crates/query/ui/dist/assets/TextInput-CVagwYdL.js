@@ -1,1 +1,0 @@
-import{dt as e,st as t}from"./index-5ZiV_f7y.js";import{t as n}from"./InputBase-znFZxWBd.js";import{M as r}from"./api-CGBD_ybK.js";var i=r(),a=t(t=>{let r=e([`Input`,`InputWrapper`,`TextInput`],null,t);return(0,i.jsx)(n,{component:`input`,...r,__staticSelector:`TextInput`})});a.classes=n.classes,a.displayName=`@mantine/core/TextInput`;export{a as t};
