@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use access::{Caller, FollowedTenants};
 use config::{RelabelAction, RelabelRule};
-use model::{ErrorKind, ErrorReason, MetricMetadata};
+use model::{ErrorKind, ErrorReason, MetricMetadata, TimestampMs};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 use tokio::sync::{Semaphore, SemaphorePermit};
