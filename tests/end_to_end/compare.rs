@@ -43,9 +43,8 @@ groups:
 ";
 
 /// What is replaced in the two files, and the cause and the words with which it must be reported.
-const MISTAKES: [(&str, &str, &str, &str); 17] = [
+const MISTAKES: [(&str, &str, &str, &str); 16] = [
     ("site: eu", "site: ue", "external_labels_differ", "external label site"),
-    ("rule_files:", "norn: {storage: {retention_time: 2d}}\nrule_files:", "retention_shorter", "2d in NEW"),
     (", annotations: {summary: Never}", "", "rule_differs", "lacks the annotation summary"),
     ("name: more", "name: more\n    interval: 2s", "rule_interval_differs", "every 2s in NEW"),
     (
@@ -88,8 +87,9 @@ const MISTAKES: [(&str, &str, &str, &str); 17] = [
     ("for: 1s", "for: 1h", "rule_differs", "for 3600s"),
 ];
 
-/// The mistakes in what is pushed, and the effects that others must have.
-const FURTHER_FINDINGS: [(&str, &str); 6] = [
+/// The mistakes in flags and in what is pushed, and the effects that others must have.
+const FURTHER_FINDINGS: [(&str, &str); 7] = [
+    ("retention_shorter", "2d in NEW"),
     ("history_hole", "jobs holed"),
     ("history_short", "jobs short"),
     ("answers_differ", "100 in OLD and 200 in NEW"),
@@ -136,7 +136,9 @@ async fn start_norn(dir: &Path, setup: Setup, targets: &[ScrapeTarget; 2]) -> No
     let window = "storage: {tsdb: {out_of_order_time_window: 1h}}\n";
     let config = configure(dir, setup, targets) + window;
     fs::write(dir.join("norn.yml"), config).expect("a file");
-    NornProcess::standalone(dir, free_ports(1), &["--config.file=norn.yml"]).await
+    let retention =
+        format!("--storage.tsdb.retention.time={}", if setup == Setup::Right { "50y" } else { "2d" });
+    NornProcess::standalone(dir, free_ports(1), &["--config.file=norn.yml", &retention]).await
 }
 
 /// Returns the exit code and the output.

@@ -215,6 +215,11 @@ impl ShardMachine {
         self.shared.sealed.send_replace(self.sealed);
     }
 
+    fn cut_late_head(&self, index: u64, stamp_ms: TimestampMs) {
+        let until_ms = self.shared.head.load().sealed_until_ms();
+        self.shared.late.send_modify(|late| late.cut(index, stamp_ms, until_ms));
+    }
+
     fn limit(&self, limits: ShardLimits) {
         self.shared.head.load().set_limits(head_limits(&limits));
         self.shared.limits.store(Arc::new(limits));
@@ -302,8 +307,7 @@ impl StateMachine for ShardMachine {
                 Bytes::new()
             }
             ShardCommand::LateCut { stamp_ms } => {
-                let until_ms = self.shared.head.load().sealed_until_ms();
-                self.shared.late.send_modify(|late| late.cut(index, stamp_ms, until_ms));
+                self.cut_late_head(index, stamp_ms);
                 Bytes::new()
             }
             ShardCommand::LateDrop { cut_at_ms, version } => {

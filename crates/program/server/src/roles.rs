@@ -222,16 +222,20 @@ fn runs_in_standalone(role: MemberRole, settings: &ProcessSettings) -> bool {
 }
 
 impl BuiltRoles {
-    /// Puts on a standalone's socket what command-line tools call: the ingester's services, and the querier's for backfills.
+    /// Puts on a standalone's socket what command-line tools call: the ingester's services, and the querier's and the ruler's for backfills.
     fn offer_to_tools(&mut self, role: MemberRole, routes: Option<Routes>) {
-        match (role, routes) {
-            (MemberRole::Ingester, routes) => self.grpc = routes,
-            (MemberRole::Querier, Some(routes)) => {
-                let path = format!("/{}/{{*rest}}", proto::backfill::backfill_server::SERVICE_NAME);
-                let router = self.grpc.take().unwrap_or_default().into_axum_router();
-                self.grpc = Some(Routes::from(router.route_service(&path, routes)));
+        let service = match role {
+            MemberRole::Ingester => {
+                self.grpc = routes;
+                return;
             }
-            _ => {}
+            MemberRole::Querier => proto::backfill::backfill_server::SERVICE_NAME,
+            MemberRole::Ruler => proto::rules::rules_server::SERVICE_NAME,
+            _ => return,
+        };
+        if let Some(routes) = routes {
+            let router = self.grpc.take().unwrap_or_default().into_axum_router();
+            self.grpc = Some(Routes::from(router.route_service(&format!("/{service}/{{*rest}}"), routes)));
         }
     }
 
