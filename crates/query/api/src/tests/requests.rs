@@ -519,14 +519,17 @@ async fn a_long_result_is_written_as_it_is_read_and_stays_reserved_until_then() 
     use axum::body::HttpBody as _;
     use tower::ServiceExt as _;
 
-    let limits = crate::QueryLimits { points_max: 100_000, ..crate::QueryLimits::default() };
+    let limits = crate::QueryLimits::default();
     let (routes, queries) =
         limited_routes(Memory::new(), Arc::default(), promql::EngineConfig::default(), limits);
-    let points: Vec<String> = (1..=100_000).map(|second| format!(r#"[{second},"1"]"#)).collect();
-    let result = format!(r#"[{{"metric":{{}},"values":[{}]}}]"#, points.join(","));
-    let expected = format!(r#"{{"status":"success","data":{{"resultType":"matrix","result":{result}}}}}"#);
+    let points: Vec<String> = (1..=10_000).map(|second| format!(r#"[{second},"1"]"#)).collect();
+    let numbers = [1, 2, 3, 4, 5, 6, 7, 8, 9];
+    let query = numbers.map(|n| format!("label_replace(vector(1),'n','{n}','n','')")).join("+or+");
+    let result =
+        numbers.map(|n| format!(r#"{{"metric":{{"n":"{n}"}},"values":[{}]}}"#, points.join(","))).join(",");
+    let expected = format!(r#"{{"status":"success","data":{{"resultType":"matrix","result":[{result}]}}}}"#);
     for encoding in ["identity", "gzip"] {
-        let request = Request::get("/api/v1/query_range?query=vector(1)&start=1&end=100000&step=1");
+        let request = Request::get(format!("/api/v1/query_range?query={query}&start=1&end=10000&step=1"));
         let request =
             request.header(header::ACCEPT_ENCODING, encoding).body(Body::empty()).expect("a sound request");
         let body = routes.clone().oneshot(request).await.expect("it answers").into_body();
