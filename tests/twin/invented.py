@@ -142,6 +142,7 @@ def run(lab: Lab, options: argparse.Namespace, seed: int) -> None:
     twins = LateResults(lab, options.norn, str(Path(options.prometheus).parent))
     choices = Random(seed)
     wait_for_both_senders(twins)
+    twins.compared_from = time.time() + SCRAPE_SECONDS
     let_rules_run(twins, LOOKBACK_SECONDS)
     for fault in islice(cycle(choices.sample(FAULTS, len(FAULTS))), options.steps):
         print(f"seed {seed}, {time.strftime('%T')}: {fault.__name__}", flush=True)

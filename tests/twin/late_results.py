@@ -122,6 +122,8 @@ class LateResults:
         self.deleted: list[Span] = []
         # The times that the ruler's clock showed while it was ahead.
         self.false_times: list[Span] = []
+        # Before this time, the twins do not both have all senders.
+        self.compared_from = float("inf")
         self.seen: set[Sample] = set()
         self.late: set[Sample] = set()
 
@@ -211,7 +213,7 @@ class LateResults:
     def find_invented(self) -> Iterator[str]:
         samples = self.observe()
         truth = read_samples(self.undisturbed)
-        for sample in sorted(self.late):
+        for sample in sorted(late for late in self.late if late.at >= self.compared_from):
             near = [true for true in truth if true.name == sample.name and abs(true.at - sample.at) <= TOLERANCE_SECONDS]
             values = [true.value for true in near if true.job == sample.job]
             # While the load moves, both senders have the same for a moment.
