@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use alerts::Alarm;
 use jiff::Timestamp;
 use model::{LabelSet, TimestampMs};
 use serde::Deserialize;
@@ -69,6 +70,10 @@ fn check(environment: &SimulationEnvironment, alert: PostedAlert) -> io::Result<
     let starts_at_ms = time_ms(&alert.starts_at)?;
     let ends_at_ms = Some(time_ms(&alert.ends_at)?).filter(|ends_at_ms| *ends_at_ms <= now_ms);
     let labels = LabelSet::from_pairs(alert.labels);
+    // Alarms are not in the alert state. Only this one has time to fire, and the runs with long absences check its cause.
+    if labels.get("alertname") == Alarm::RedundancyLost.name() {
+        return Ok(());
+    }
     let heard = environment.alerts.lock().hear(labels, starts_at_ms, ends_at_ms);
     if let Err(how) = heard {
         environment.violations.record("nobody is notified of what is not committed", &how);
