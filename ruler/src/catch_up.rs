@@ -64,7 +64,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 const PROBE_PAUSE: Duration = Duration::from_secs(15);
 /// How long slots wait for overdue samples before they are given up. Senders retry after a minute at most by default.
 const SENDER_WAIT_MAX: Duration = Duration::from_secs(120);
-const DELETED_REASON: &str = "series were deleted since then";
+const CHANGED_REASON: &str = "the group was edited or series were deleted since then";
 const TOO_OLD_REASON: &str = "they are older than --rules.catch-up-max-age or the out-of-order window";
 
 /// The missed slots of one group, shared by its worker and its catch-up.
@@ -179,9 +179,10 @@ impl GroupCatchUp {
         }
         drop(self.session().watch().wait_for(|state| state.level >= ClusterLevel::RECORDING_PROGRESS).await);
         let right = GroupRight { group: self.group().lease(), epoch };
-        let (progress, delete_mark) = loop {
-            match self.take_over(&right, &backlog).await {
-                Ok(taken) => break taken,
+        let delete_mark = read_delete_mark(&self.session().state());
+        let progress = loop {
+            match self.take_over(&right, &backlog, delete_mark).await {
+                Ok(progress) => break progress,
                 Err(error) => {
                     warn!(lease = right.group, %error, "cannot read the progress of recording rules; retrying")
                 }
@@ -190,7 +191,8 @@ impl GroupCatchUp {
         };
         // The former ruler may not have seen what producers filled after its last look.
         let followed_ms = progress.complete_ms - self.sync_interval_ms();
-        let filler = SlotFiller::new(&self, delete_mark);
+        let uncommitted_ms = progress.complete_ms + self.sync_interval_ms() + self.schedule.interval_ms();
+        let filler = SlotFiller::new(&self, delete_mark, uncommitted_ms);
         let producers =
             GroupProducers::new(Arc::clone(&self.recorder.group), self.ports.configured.clone(), followed_ms);
         let shown = [(progress.filled_at_ms, progress.filled)]
@@ -215,21 +217,20 @@ impl GroupCatchUp {
         held.run().await
     }
 
-    /// Adds the slots that the former ruler left to the backlog, and returns the progress to continue with, and its delete mark.
+    /// Adds the slots that the former ruler left to the backlog, and returns the progress to continue with.
     async fn take_over(
         &self,
         right: &GroupRight,
         backlog: &SharedBacklog,
-    ) -> Result<(RecordingProgress, Option<u32>), SessionError> {
+        delete_mark: Option<u32>,
+    ) -> Result<RecordingProgress, SessionError> {
         // The worker has not taken the group in the alert state if the level has only just risen.
         self.session()
             .change_alerts(&AlertCommand::Take { right: right.clone(), at_ms: TimestampMs::now() })
             .await?;
         let former = self.session().read_alerts(&right.group).await?.progress();
         let first_ms = backlog.borrow().first_ms();
-        let definition = self.group().recording_definition();
-        let begun =
-            (RecordingProgress::begun(definition, first_ms - 1), read_delete_mark(&self.session().state()));
+        let begun = RecordingProgress::begun(self.hash_definition(delete_mark), first_ms - 1);
         let Some(former) = former else { return Ok(begun) };
         // The former ruler's clock may have been ahead.
         if former.complete_ms.max(former.since_ms) > first_ms + self.schedule.interval_ms() {
@@ -237,26 +238,27 @@ impl GroupCatchUp {
             return Ok(begun);
         }
         let left = TimeRange::new(self.schedule.next_after(former.complete_ms), first_ms - 1);
-        // A commit mixes the delete mark into the lower half of the hash, so the upper half differs only after an edit.
-        let delete_mark = u32::try_from(former.definition ^ definition).ok();
-        let is_same = delete_mark.is_some();
-        let oldest_ms = if is_same { self.oldest_slot_ms(first_ms) } else { first_ms };
-        if is_same {
-            backlog.send_modify(|backlog| {
-                backlog.add_unsure(left);
-                backlog.abandon_before(oldest_ms);
-            });
-        }
+        let oldest_ms = self.oldest_slot_ms(first_ms);
+        backlog.send_modify(|backlog| {
+            backlog.add_unsure(left);
+            backlog.abandon_before(oldest_ms);
+        });
         // The former ruler has probably stored the slots that followed its last commit.
         let lost = TimeRange::new(left.start.saturating_add(self.sync_interval_ms() + 1), oldest_ms - 1);
         let abandoned = self.schedule.count(lost);
         if abandoned > 0 {
             self.metrics.missed.inc_by(abandoned);
             self.metrics.abandoned.inc_by(abandoned);
-            let reason = if is_same { TOO_OLD_REASON } else { "the rules have changed" };
-            self.show_missing(TimeRange::new(left.start, lost.end), reason);
+            self.show_missing(TimeRange::new(left.start, lost.end), TOO_OLD_REASON);
         }
-        Ok(if is_same { (former, delete_mark) } else { begun })
+        // After an edit or a delete the slots are only checked, so that those which were missed are shown.
+        let changed = RecordingProgress { complete_ms: former.complete_ms, ..begun };
+        Ok(if former.definition == begun.definition { former } else { changed })
+    }
+
+    /// Returns a number that changes with each edit of the recording rules, and with each delete.
+    fn hash_definition(&self, delete_mark: Option<u32>) -> u64 {
+        self.group().recording_definition() ^ u64::from(delete_mark.unwrap_or(u32::MAX))
     }
 
     /// Returns the time from which slots may be evaluated while `slot_ms` is the current one.
@@ -330,7 +332,7 @@ impl HeldCatchUp {
 
     async fn follow_inputs(&mut self) {
         if let Some(from_ms) = self.late_input.find_oldest_slot(self.owner.session()).await {
-            self.show_late_input(from_ms);
+            self.show_late_input(TimeRange::new(from_ms.max(self.progress.since_ms), TimestampMs::MAX));
         }
         self.follow_producers().await;
     }
@@ -347,21 +349,34 @@ impl HeldCatchUp {
         true
     }
 
-    /// Shows that the values which were stored from a slot on may have been computed from incomplete input.
-    fn show_late_input(&self, from_ms: TimestampMs) {
+    /// Shows that the values which were stored at some slots may have been computed from incomplete input.
+    fn show_late_input(&self, slots: TimeRange) {
         let offset_ms = self.owner.group().query_offset_ms;
-        let time =
-            TimeRange::new(from_ms.max(self.progress.since_ms) - offset_ms, TimestampMs::now() - offset_ms);
+        let time = TimeRange::new(slots.start - offset_ms, slots.end.min(TimestampMs::now()) - offset_ms);
         if !time.is_empty() {
             self.owner.status.note_late_input(time);
         }
+    }
+
+    /// Shows the slots that read recorded series before these were filled. Slots that were missed here too have read nothing.
+    fn show_early_reads(&self, filled: TimeRange) {
+        let backlog = self.backlog.borrow();
+        let mut start_ms = self.owner.schedule.next_after(filled.start - 1).max(backlog.first_ms());
+        while backlog.was_seen_missed(start_ms) {
+            start_ms += self.owner.schedule.interval_ms();
+        }
+        let ranges = self.owner.group().inputs.rules.iter().flat_map(|inputs| &inputs.ranges_ms);
+        self.show_late_input(TimeRange::new(
+            start_ms,
+            filled.end.saturating_add(*ranges.max().unwrap_or(&0)),
+        ));
     }
 
     /// Reads how far the producers are, and adds the slots that read what they have filled.
     async fn follow_producers(&mut self) {
         for slots in self.producers.read(self.owner.session()).await {
             let slots = TimeRange::new(slots.start.max(self.progress.since_ms + 1), slots.end);
-            self.show_late_input(slots.start);
+            self.show_early_reads(slots);
             self.evidence = None;
             self.backlog.send_modify(|backlog| backlog.add_unsure(slots));
         }
@@ -373,6 +388,10 @@ impl HeldCatchUp {
     /// Returns the evidence for the oldest outage, or `None` if that has to be tried again.
     async fn gather_evidence(&mut self) -> Option<OutageEvidence> {
         let (start_ms, slots) = self.backlog.borrow().oldest_outage()?;
+        let changed = TimeRange::new(slots.start, self.progress.since_ms.min(slots.end));
+        if !changed.is_empty() {
+            return Some(OutageEvidence::against(self.owner.group(), changed, CHANGED_REASON));
+        }
         if !self.producers.is_wait_over(slots.end) {
             sleep(self.owner.retry_pause()).await;
             self.follow_inputs().await;
@@ -389,15 +408,13 @@ impl HeldCatchUp {
                 Ok(evidence) => break evidence,
                 Err(error) if self.pause_to_retry(&error, pace) => return None,
                 Err(error) => {
-                    let mut evidence = OutageEvidence::new(self.owner.group(), slots);
-                    evidence.object(slots, &format!("its input cannot be checked: {}", chain(&error)));
-                    break evidence;
+                    let reason = format!("its input cannot be checked: {}", chain(&error));
+                    break OutageEvidence::against(self.owner.group(), slots, &reason);
                 }
             }
         };
         self.failures = 0;
         self.producers.add_objections(&mut evidence);
-        evidence.object(TimeRange::new(slots.start, self.progress.since_ms), DELETED_REASON);
         Some(evidence)
     }
 
@@ -428,7 +445,7 @@ impl HeldCatchUp {
         if has_added {
             self.filled = Some(hull(self.filled.into_iter().chain([TimeRange::new(slot_ms, slot_ms)])));
             if next == NextSlot::Stored && self.owner.group().reads_own_history() {
-                self.show_late_input(slot_ms);
+                self.show_late_input(TimeRange::new(slot_ms, TimestampMs::MAX));
             }
         }
         let outcome = match result {
@@ -469,8 +486,7 @@ impl HeldCatchUp {
         let given_up_ms = self.backlog.borrow().given_up_ms;
         let lacking_ms = given_up_ms.min(self.progress.complete_ms) + self.owner.schedule.interval_ms() - 1;
         self.progress.since_ms = self.progress.since_ms.max(lacking_ms);
-        let delete_mark = self.filler.delete_mark.unwrap_or(u32::MAX);
-        self.progress.definition = self.owner.group().recording_definition() ^ u64::from(delete_mark);
+        self.progress.definition = self.owner.hash_definition(self.filler.delete_mark);
         let command = AlertCommand::Progress { right: self.right.clone(), progress: self.progress };
         // The next commit replaces this one; until then a successor checks more slots than it needs to.
         if let Err(error) = self.owner.session().change_alerts(&command).await {

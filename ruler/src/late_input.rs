@@ -4,13 +4,15 @@
 
 mod arrivals;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use config::rules::RuleConfig;
 use model::TimestampMs;
 use session::ClusterSession;
 use tracing::warn;
 
+use self::arrivals::LATE_MS;
 pub(crate) use self::arrivals::LateArrivals;
 use crate::load::{ConfiguredGroups, LoadedGroup};
 
@@ -53,7 +55,7 @@ impl LateInput {
             };
             // A group with an offset has not read samples that are late by less than that.
             let slot_ms = until_ms.saturating_add(self.group.query_offset_ms);
-            if slot_ms < arrival.late_before_ms {
+            if until_ms < arrival.late_before_ms && slot_ms < arrival.late_before_ms + LATE_MS {
                 oldest_ms = oldest_ms.into_iter().chain([slot_ms]).min();
                 answered.insert(shard);
             }
@@ -61,14 +63,29 @@ impl LateInput {
         oldest_ms
     }
 
-    /// Returns the metrics that the recording rules name. Results of rules are left to the catch-up.
+    /// Returns the metrics that the recording rules name. The result of another rule stands for the metrics that it is computed from.
     fn list_metrics(&self) -> Vec<String> {
-        let mut metrics: BTreeSet<&str> = self.group.recording_inputs().collect();
-        for group in self.configured.get().iter() {
-            for rule in group.recording_rules() {
-                metrics.remove(rule.record.as_str());
+        let groups = self.configured.get();
+        let mut inputs_by_result: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (rule, inputs) in groups.iter().flat_map(|group| group.rules.iter().zip(&group.inputs.rules)) {
+            if let RuleConfig::Recording(rule) = rule {
+                inputs_by_result
+                    .entry(&rule.record)
+                    .or_default()
+                    .extend(inputs.metrics.iter().map(String::as_str));
             }
         }
-        metrics.into_iter().map(str::to_owned).collect()
+        let mut open: Vec<&str> = self.group.recording_inputs().collect();
+        let mut metrics = BTreeSet::new();
+        while let Some(metric) = open.pop() {
+            if metrics.insert(metric) {
+                open.extend(inputs_by_result.get(metric).into_iter().flatten());
+            }
+        }
+        metrics
+            .into_iter()
+            .filter(|metric| !inputs_by_result.contains_key(metric))
+            .map(str::to_owned)
+            .collect()
     }
 }

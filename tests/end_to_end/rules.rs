@@ -138,7 +138,8 @@ async fn a_backlog_is_shown_as_late_input_and_changes_no_result() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("prometheus.yml"), "rule_files: [rules.yml]\n").expect("a file");
     let rules = "groups:\n- {name: read, interval: 1s, rules: [{record: each, expr: 'last_over_time(load[1s])'}, \
-                 {record: total, expr: 'sum(each) or vector(0)'}]}\n- {name: unrelated, interval: 1s, rules: [{record: o, expr: up}]}";
+                 {record: total, expr: 'sum(each) or vector(0)'}]}\n- {name: unrelated, interval: 1s, rules: [{record: o, expr: up}]}\n\
+                 - {name: with_offset, interval: 1s, query_offset: 40s, rules: [{record: copy, expr: total}]}";
     fs::write(dir.path().join("rules.yml"), rules).expect("a file");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=prometheus.yml"]).await;
     let api = norn.api();
@@ -155,7 +156,11 @@ async fn a_backlog_is_shown_as_late_input_and_changes_no_result() {
     };
     let groups = until("the late input to be shown", async || {
         let groups = api.data("/api/v1/rules", &[]).await?["groups"].take();
-        if groups[0]["lateInput"].is_null() { Err(groups.to_string()) } else { Ok(groups) }
+        if [0, 2].iter().any(|index| groups[index]["lateInput"].is_null()) {
+            Err(groups.to_string())
+        } else {
+            Ok(groups)
+        }
     })
     .await;
     assert_eq!(values_of("each[1m]").await, Ok(Vec::new()));

@@ -21,8 +21,10 @@ pub(super) struct OutageEvidence {
 }
 
 impl OutageEvidence {
-    pub(super) fn new(group: &LoadedGroup, slots: TimeRange) -> Self {
-        Self { slots, is_overdue: false, objections: vec![Vec::new(); group.rules.len()] }
+    /// Returns one reason against all rules at all slots.
+    pub(super) fn against(group: &LoadedGroup, slots: TimeRange, reason: &str) -> Self {
+        let objection = (TimeRanges::from_iter([slots]), reason.to_owned());
+        Self { slots, is_overdue: false, objections: vec![vec![objection]; group.rules.len()] }
     }
 
     /// Asks a querier about the input of each recording rule, in an outage that began at the slot `start_ms`.
@@ -36,7 +38,7 @@ impl OutageEvidence {
     ) -> Result<Self, RulerError> {
         let group = owner.group();
         let offset_ms = group.query_offset_ms;
-        let mut evidence = Self::new(group, slots);
+        let mut evidence = Self { slots, is_overdue: false, objections: vec![Vec::new(); group.rules.len()] };
         for (index, rule) in group.rules.iter().enumerate() {
             let RuleConfig::Recording(rule) = rule else { continue };
             if group.inputs.rules[index].metrics.iter().any(|metric| ALERT_METRICS.contains(&metric.as_str()))
@@ -69,13 +71,6 @@ impl OutageEvidence {
     /// Adds a reason against one rule at some slots. It comes before the earlier ones.
     pub(super) fn object_to_rule(&mut self, rule: usize, slots: TimeRange, reason: &str) {
         self.objections[rule].insert(0, (TimeRanges::from_iter([slots]), reason.to_owned()));
-    }
-
-    /// Adds a reason against all rules at some slots.
-    pub(super) fn object(&mut self, slots: TimeRange, reason: &str) {
-        for rule in 0..self.objections.len() {
-            self.object_to_rule(rule, slots, reason);
-        }
     }
 
     pub(super) fn has_objection(&self, slot_ms: TimestampMs) -> bool {

@@ -18,7 +18,7 @@ use storage::AppendOutcome;
 
 use super::backlog::NextSlot;
 use super::evidence::{OutageEvidence, read_delete_mark};
-use super::{CatchUpPorts, DELETED_REASON, GroupCatchUp};
+use super::{CHANGED_REASON, CatchUpPorts, GroupCatchUp};
 use crate::RulerError;
 use crate::query::LiveQueriers;
 use crate::recorder::{GroupRecorder, RuleSeries, WAITING_SERIES_MAX, append};
@@ -33,6 +33,8 @@ pub(super) struct SlotFiller {
     ports: CatchUpPorts,
     /// Nothing is stored once the cluster has another one.
     pub(super) delete_mark: Option<u32>,
+    /// Up to this slot, the former ruler may have evaluated the group without committing that.
+    uncommitted_ms: TimestampMs,
     /// The slot that was filled last, if the next one is missing too.
     previous: Option<SlotResults>,
     has_added: AtomicBool,
@@ -42,7 +44,7 @@ pub(super) struct SlotFiller {
 struct SlotResults {
     slot_ms: TimestampMs,
     series: HashSet<LabelSet>,
-    /// Whether the slot was probably not missed at all: it had results before, and this ruler saw no failure.
+    /// Whether the slot was probably not missed at all. This decides only whether it is shown as a hole.
     was_evaluated: bool,
     /// The names of the rules that were not evaluated now. Their series do not end, just as those of a rule that fails at a current slot.
     skipped: BTreeSet<String>,
@@ -51,7 +53,7 @@ struct SlotResults {
 }
 
 impl SlotFiller {
-    pub(super) fn new(owner: &GroupCatchUp, delete_mark: Option<u32>) -> Self {
+    pub(super) fn new(owner: &GroupCatchUp, delete_mark: Option<u32>, uncommitted_ms: TimestampMs) -> Self {
         let mut queriers = owner.queriers.clone();
         // A cluster that is away now may have been there at the slot.
         queriers.reads.partial_response = Some(PartialResponse::Abort);
@@ -60,6 +62,7 @@ impl SlotFiller {
             queriers,
             ports: owner.ports.clone(),
             delete_mark,
+            uncommitted_ms,
             previous: None,
             has_added: AtomicBool::new(false),
         }
@@ -91,9 +94,13 @@ impl SlotFiller {
         };
         let lacking = previous.filter(|_| group.reads_own_history()).map(|previous| previous.lacking.clone());
         let series = self.stored_at(time_ms).await?;
+        // A group that had no series before either, as one of `absent()` usually has, leaves no trace of its evaluations.
+        let is_still_empty = slot_ms <= self.uncommitted_ms
+            && before.is_empty()
+            && previous.is_none_or(|slot| slot.was_evaluated);
         let mut slot = SlotResults {
             slot_ms,
-            was_evaluated: !series.is_empty() && !was_seen_missed,
+            was_evaluated: (!series.is_empty() || is_still_empty) && !was_seen_missed,
             skipped: BTreeSet::new(),
             series,
             lacking: lacking.unwrap_or_default(),
@@ -258,7 +265,7 @@ impl SlotFiller {
         // A delete may have begun while the rule was evaluated.
         let mark = read_delete_mark(&self.recorder.session.state());
         if !series.is_empty() && (mark.is_none() || mark != self.delete_mark) {
-            return Err(RulerError::Uncertain(DELETED_REASON.to_owned()));
+            return Err(RulerError::Uncertain(CHANGED_REASON.to_owned()));
         }
         append(&*self.ports.appender, series, time_ms).await.map_err(RulerError::Append)
     }

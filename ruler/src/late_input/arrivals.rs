@@ -17,7 +17,7 @@ use crate::catch_up::read_delete_mark;
 /// How often the shards are asked.
 const ROUND: Duration = Duration::from_secs(10);
 /// A sample is late if it was this old when the round before its arrival began. Those of cAdvisor are usually a third as old.
-const LATE_MS: i64 = 60_000;
+pub(super) const LATE_MS: i64 = 60_000;
 /// How many arrivals are kept for groups that have not seen them: over a minute of them in the largest cluster.
 const ARRIVALS_MAX: usize = 2048;
 
