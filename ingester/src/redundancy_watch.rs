@@ -28,9 +28,13 @@ pub(crate) struct RedundancyWatch {
     pub(crate) placement_waiting: Gauge,
 }
 
-/// Since when each voter has been missed. They are timed one by one, so that the restarts of a rollout do not add up.
+/// How long each voter has been missed. They are timed one by one, so that the restarts of a rollout do not add up.
 #[derive(Default)]
-struct VoterAbsences(BTreeMap<NodeId, Instant>);
+struct VoterAbsences {
+    /// The sum of a voter's absences, and when it was last absent.
+    voters: BTreeMap<NodeId, (Duration, Instant)>,
+    updated: Option<Instant>,
+}
 
 impl RedundancyWatch {
     /// Runs until shutdown.
@@ -48,7 +52,8 @@ impl RedundancyWatch {
             self.placement_waiting.set(i64::from(!waits.is_empty()));
             let lost = self.control.feed.state().lost_redundancy();
             let absent = lost.iter().flat_map(|lost| lost.absent.keys().copied());
-            let is_due = absences.update(absent, Instant::now()) >= delay && self.control.group.is_leader();
+            let is_due =
+                absences.update(absent, Instant::now(), delay) >= delay && self.control.group.is_leader();
             alarm.report(
                 lost.filter(|_| is_due).map(|lost| [vec![lost.to_string()], waits].concat().join("; ")),
             );
@@ -57,10 +62,21 @@ impl RedundancyWatch {
 }
 
 impl VoterAbsences {
-    /// Notes who is absent now, and returns the longest absence.
-    fn update(&mut self, absent: impl Iterator<Item = NodeId>, now: Instant) -> Duration {
-        self.0 = absent.map(|node| (node, self.0.get(&node).copied().unwrap_or(now))).collect();
-        self.0.values().map(|since| now - *since).max().unwrap_or_default()
+    /// Notes who is absent now, and returns the longest sum among them. A voter's absences add up until it has been back for
+    /// `recovery`, or one that crashes soon after each start would never count.
+    fn update(&mut self, absent: impl Iterator<Item = NodeId>, now: Instant, recovery: Duration) -> Duration {
+        let before = self.updated.replace(now);
+        self.voters.retain(|_, (_, last)| Some(*last) == before || now - *last < recovery);
+        let mut longest = Duration::ZERO;
+        for node in absent {
+            let (sum, last) = self.voters.entry(node).or_insert((Duration::ZERO, now));
+            if Some(*last) == before {
+                *sum += now - *last;
+            }
+            *last = now;
+            longest = longest.max(*sum);
+        }
+        longest
     }
 }
 
@@ -69,13 +85,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_restarts_of_a_rollout_do_not_add_up() {
+    fn the_restarts_of_a_crash_loop_add_up_and_those_of_a_rollout_do_not() {
         let mut absences = VoterAbsences::default();
         let start = Instant::now();
         for (second, node, expected) in
-            [(0, 1, 0), (200, 1, 200), (201, 2, 0), (400, 2, 199), (401, 1, 0), (800, 1, 399)]
+            [(0, 1, 0), (200, 1, 200), (201, 2, 0), (400, 2, 199), (401, 1, 200), (800, 1, 599), (801, 2, 0)]
         {
-            let longest = absences.update([NodeId(node)].into_iter(), start + Duration::from_secs(second));
+            let longest = absences.update(
+                [NodeId(node)].into_iter(),
+                start + Duration::from_secs(second),
+                IngesterConfig::REPLACE_AFTER,
+            );
             assert_eq!(longest.as_secs(), expected, "at second {second}");
         }
     }

@@ -167,6 +167,19 @@ impl AdminClient<'_> {
     ) -> Result<(), EarlyStop> {
         let command = ControlCommand::Drain { node: member.node, draining };
         self.contact.propose(state, &command).await?;
+        let others = state
+            .members
+            .values()
+            .filter(|other| other.role == MemberRole::Ingester && other.node != member.node);
+        let staying = others.filter(|other| !other.draining).count();
+        let replicas = state.settings.as_ref().map_or(0, |settings| settings.replicas as usize);
+        if draining && staying < replicas {
+            eprintln!(
+                "warning: no ingester can take the replicas of {}, so each shard keeps {staying} of {replicas}, \
+                 and no alarm will remind you: add an ingester",
+                member.name
+            );
+        }
         Ok(())
     }
 
@@ -188,6 +201,11 @@ impl AdminClient<'_> {
                 out.flush()?;
                 reported = Some(left);
             }
+            // An ingester that is dead and drained is forgotten at once, so that cannot be undone.
+            if left == 0 && !state.is_live(member.node) {
+                writeln!(out, "{} is drained: if it starts again, it joins as a new node", member.name)?;
+                return Ok(());
+            }
             if left == 0 {
                 writeln!(
                     out,
@@ -198,7 +216,8 @@ impl AdminClient<'_> {
             }
             if Instant::now() >= deadline {
                 let text = format!(
-                    "{} still holds {left} replicas: norn admin shards says whether they are moving, or what they wait for",
+                    "{} still holds {left} replicas: norn admin shards says whether they are moving, or what they wait for. \
+                     The drain goes on until norn drain --undo {0}",
                     member.name
                 );
                 return Err(FatalError::failed(text).into());
