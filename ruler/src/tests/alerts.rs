@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use model::ErrorKind;
 use proto::error::status;
+use tests::control::{LONG_LEASE, MemControl};
 
 use super::support::{RulerBench, RulerEvent, now_ms, set, stop, until};
 use crate::{RuleHealth, RulerRole};
@@ -159,7 +160,10 @@ async fn an_alert_is_held_after_a_time_without_any_ruler() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_storm_keeps_as_many_alerts_as_a_rule_may_have_and_fails_its_rule() {
-    let bench = RulerBench::new("groups:\n- {name: g, interval: 2s, rules: [{alert: Storm, expr: up}]}\n");
+    let rules = "groups:\n- {name: g, interval: 2s, rules: [{alert: Storm, expr: up}]}\n";
+    // One evaluation outlasts the short lease, and a ruler that loses its group forgets the alerts.
+    let bench =
+        RulerBench::with_control(rules, |connector| MemControl::new(connector, LONG_LEASE).bootstrapped());
     bench.add_querier("q", |_, _| Ok((0..50_001).map(|id| (set(&[("id", &id.to_string())]), 1.0)).collect()));
     let (context, ruler) = bench.start("r").await;
     until(|| ruler.groups()[0].rules[0].health == RuleHealth::Bad).await;
