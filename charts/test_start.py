@@ -77,7 +77,7 @@ CLUSTER: Tree = {
     "extraVolumes": [{"name": "own-rules", "configMap": {"name": "own-rules"}}],
     "extraVolumeMounts": [{"name": "own-rules", "mountPath": "/etc/norn/own-rules"}],
     "prometheusConfig": {"rule_files": ["/etc/norn/own-rules/*"]},
-    "ingester": {"shards": 1},
+    "ingester": {"shards": 1, "joinPushes": True},
     "gateway": {"cacheSize": "1Gi"},
     "querier": {"extraArgs": {"web.external-url": "https://tools.example/ui/"}},
     "ruler": {"extraArgs": {"web.external-url": "https://tools.example/ui/"}},
