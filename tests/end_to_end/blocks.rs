@@ -75,6 +75,8 @@ async fn a_backfill_is_published_without_a_grace_period_between_its_windows() {
     const HOUR_MS: i64 = 3_600_000;
     /// Four days in windows of two hours.
     const BACKFILL_WINDOWS: i64 = 48;
+    /// Those of the second day, which get no block.
+    const EMPTY_WINDOWS: i64 = 12;
     let dir = tempfile::tempdir().expect("a directory");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--storage.block-duration=2h"]).await;
     let start = (now_ms() / (2 * HOUR_MS) - BACKFILL_WINDOWS - 1) * 2 * HOUR_MS;
@@ -96,7 +98,11 @@ async fn a_backfill_is_published_without_a_grace_period_between_its_windows() {
         check().await?;
         let published = norn.log_text().matches("block published").count() as i64;
         assert!(drops() < 5 || drops() < published / 2, "each of {published} windows waited for its drop");
-        if published >= BACKFILL_WINDOWS { Ok(()) } else { Err(format!("{published} blocks")) }
+        if published >= BACKFILL_WINDOWS - EMPTY_WINDOWS {
+            Ok(())
+        } else {
+            Err(format!("{published} blocks"))
+        }
     })
     .await;
     until("a drop", async || if drops() > 0 { Ok(()) } else { Err(norn.log_text()) }).await;
