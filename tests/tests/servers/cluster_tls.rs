@@ -102,7 +102,7 @@ async fn members_are_answered_by_their_roles() {
         let request = Request::post(path).header("norn-relayed-role", named);
         assert_eq!(send(member(&ours, who, "a"), &address, request).await, Some(expected), "{why}");
     }
-    let error = ClusterTls::open(files(&ours, "other", "a")).err().expect("it is of another cluster");
+    let error = ClusterTls::open(files(&ours, "other", "a")).expect_err("it is of another cluster");
     assert!(error.to_string().ends_with("other.pem: it does not have the name a.norn"), "{error}");
 }
 
