@@ -5,7 +5,9 @@ use std::fs;
 use serde_json::json;
 use tests::kube_api::KubeApi;
 
-use crate::harness::{ApiClient, NornProcess, RemoteWriter, ScrapeTarget, free_ports, now_ms, series, until};
+use crate::harness::{
+    ApiClient, NornProcess, RemoteWriter, ScrapeTarget, exact_now_ms, free_ports, now_ms, series, until,
+};
 
 async fn until_recorded(api: &ApiClient, series: &str) {
     until(series, async || api.instant(series, None).await?.pop().ok_or_else(|| "none".to_owned())).await;
@@ -96,7 +98,7 @@ async fn recording_rules_fill_the_time_of_a_restart_only_where_their_input_is_co
     RemoteWriter::new(&norn.address).write(&input).await.expect("it is accepted");
     until_recorded(&norn.api(), "count_over_time(copy[1h]) > 4").await;
     norn.kill();
-    let killed_ms = now_ms();
+    let killed_ms = exact_now_ms();
     until("some slots to pass", async || {
         (now_ms() > killed_ms + 2_000).then_some(()).ok_or_else(String::new)
     })
