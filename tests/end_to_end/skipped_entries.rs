@@ -6,7 +6,8 @@ use std::path::Path;
 use crate::harness::{NornProcess, RemoteWriter, free_ports, now_ms, series};
 
 async fn start(dir: &Path, keys: &[String]) -> NornProcess {
-    let config = format!("norn: {{storage: {{skip_entries: {keys:?}}}}}\n");
+    // Shipping begins with a snapshot, and the entries before that would not be applied again.
+    let config = format!("norn: {{storage: {{log_shipping_interval: 0s, skip_entries: {keys:?}}}}}\n");
     fs::write(dir.join("norn.yml"), config).expect("a file");
     NornProcess::standalone(dir, free_ports(1), &["--config.file=norn.yml"]).await
 }
