@@ -207,6 +207,13 @@ impl ClusterSimulation {
 
     /// Stops the writers, and checks what must hold in the end.
     fn finish(&mut self) {
+        self.stop_writes_and_settle();
+        self.wait_for_level_and_rules();
+        self.compare_replicas();
+    }
+
+    /// Also stops the queriers, since their users write.
+    fn stop_writes_and_settle(&mut self) {
         for machine in self
             .machines
             .iter_mut()
@@ -221,6 +228,9 @@ impl ClusterSimulation {
         };
         self.wait("every window is published in the end", PUBLICATION_MAX, unpublished);
         self.wait("every group has the members that it shall have in the end", SETTLED_MAX, Self::unsettled);
+    }
+
+    fn wait_for_level_and_rules(&mut self) {
         let unraised = |simulation: &Self| {
             let level = simulation.invariants.newest().level;
             (level < ClusterLevel::NEWEST).then(|| format!("it is {level}"))
@@ -232,7 +242,6 @@ impl ClusterSimulation {
             (evaluated < RULE_COUNT).then(|| format!("{evaluated} of {RULE_COUNT} are"))
         };
         self.wait("rules are evaluated in the end", SETTLED_MAX, unevaluated);
-        self.compare_replicas();
     }
 
     fn compare_replicas(&mut self) {

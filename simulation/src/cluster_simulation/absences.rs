@@ -120,7 +120,10 @@ impl ClusterSimulation {
             self.bring_back(away.remove(random.below(away.len() as u64) as usize));
         }
         self.wait_for_work(&away);
-        self.finish();
+        // Rules come first, since they may need a querier, which stops with the writes.
+        self.wait_for_level_and_rules();
+        self.stop_writes_and_settle();
+        self.compare_replicas();
         self.wait("redundancy returns with the ingesters", SETTLED_MAX, Self::incomplete);
     }
 
