@@ -132,8 +132,18 @@ async fn check_steady_series_continue(config: &str, new_per_write: usize, reason
     };
     let mut time_ms = now_ms();
     remote.write(&of_team("steady", 0..SERIES, time_ms)).await.expect("there is room");
-    let mut sent = 0;
+    let mut sent = new_per_write;
     let mut was_refused = false;
+    // A split needs room, so the heads may fill only between its start and the next window.
+    until("the start of a split", async || {
+        let status = api.data("/api/v1/status/cluster", &[]).await?;
+        time_ms = now_ms().clamp(time_ms + 1, time_ms + 1000);
+        remote.write(&of_team("steady", 0..SERIES, time_ms)).await.expect("existing series continue");
+        let written = remote.write(&of_team("exploding", 0..sent, time_ms)).await;
+        was_refused |= written.is_err_and(|refusal| refusal.contains(reason));
+        status["shards"].get(1).map(drop).ok_or_else(|| status.to_string())
+    })
+    .await;
     until("a refusal, and a block of the new shard", async || {
         // Small steps, so that a slow machine skips no window.
         time_ms = now_ms().clamp(time_ms + 1, time_ms + 1000);
@@ -157,6 +167,6 @@ async fn existing_series_of_a_team_at_its_limit_continue() {
 
 #[tokio::test]
 async fn existing_series_continue_while_heads_are_full() {
-    let config = "norn: {cluster: {split_series: 3000}, storage: {heads_memory: 2MB}}\n";
+    let config = "norn: {cluster: {split_series: 1000}, storage: {heads_memory: 2MB}}\n";
     check_steady_series_continue(config, 1000, "head memory limit").await;
 }

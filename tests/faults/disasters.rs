@@ -10,7 +10,7 @@ use crate::harness::{
 };
 
 /// Short windows that soon become blocks.
-const SHAPE: ClusterOptions = ClusterOptions { block_duration: "5s", split_series: 0 };
+const SHAPE: ClusterOptions = ClusterOptions { block_duration: "5s", split_series: 0, ships_logs: true };
 /// Enough series to reach every shard.
 const SERIES: usize = 48;
 /// The ingester whose disk is left.
@@ -79,7 +79,9 @@ async fn one_disk_of_three_is_enough_to_go_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_window_forgets_the_samples_that_a_recovery_has_lost() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut cluster = FaultsCluster::start(dir.path(), ProcessHost::local(PROCESSES)).await;
+    // A shipped log would bring back the samples that are to be lost.
+    let options = ClusterOptions { ships_logs: false, ..ClusterOptions::default() };
+    let mut cluster = FaultsCluster::start_as(options, dir.path(), ProcessHost::local(PROCESSES)).await;
     let api = cluster.api();
     let asked_ms = now_ms();
     // A summary ends five minutes before its window.

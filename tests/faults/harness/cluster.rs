@@ -36,11 +36,13 @@ pub(crate) struct ClusterOptions {
     pub(crate) block_duration: &'static str,
     /// Number of series above which a shard is split.
     pub(crate) split_series: u64,
+    /// Whether leaders copy their logs to the bucket.
+    pub(crate) ships_logs: bool,
 }
 
 impl Default for ClusterOptions {
     fn default() -> Self {
-        Self { block_duration: "2h", split_series: 0 }
+        Self { block_duration: "2h", split_series: 0, ships_logs: true }
     }
 }
 
@@ -305,11 +307,12 @@ impl FaultsCluster {
             .iter()
             .map(|node| format!("{{name: {}, address: \"{}\"}}", node.name, node.host.grpc))
             .collect();
-        let ClusterOptions { block_duration, split_series } = self.shape;
+        let ClusterOptions { block_duration, split_series, ships_logs } = self.shape;
+        let shipping = if ships_logs { "" } else { ", log_shipping_interval: 0s" };
         let text = format!(
             "norn:\n  cluster: {{name: faults, shards: {SHARDS}, split_series: {split_series}, ingesters: [{}]}}\n  \
              node: {{name: {name}, zone: {name}, grpc_listen_address: \"{}\", http_listen_address: \"{}\"}}\n  \
-             storage: {{path: \"{}\", block_duration: {block_duration}}}\n  \
+             storage: {{path: \"{}\", block_duration: {block_duration}{shipping}}}\n  \
              objstore: {{type: FILESYSTEM, config: {{directory: \"{}\"}}}}\n",
             ingesters.join(", "),
             node.host.grpc,
