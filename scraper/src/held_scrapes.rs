@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use session::LiveMembership;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use tracing::warn;
 use writer::AppendData;
 
 use crate::collect::remote_items;
@@ -93,6 +94,13 @@ pub(crate) async fn run(shared: Arc<ScraperShared>) {
 
 /// Settles all held scrapes of a scraper that stops.
 pub(crate) fn settle_all(shared: &ScraperShared) {
+    while settle_oldest(shared, None) {}
+    // The usual log of lost samples sums up later, and this process will not live to see that.
+    let samples: usize =
+        shared.held.queue.lock().scrapes.iter().map(|(_, scrape)| scrape.data.samples.len()).sum();
+    if samples > 0 {
+        warn!(samples, "stopping while the control group is unavailable; the held samples are lost");
+    }
     while settle_oldest(shared, Some(HeldOutcome::Dropped(DropReason::Ended))) {}
 }
 

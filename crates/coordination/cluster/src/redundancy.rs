@@ -112,7 +112,8 @@ impl ControlState {
             let absent: Vec<NodeId> = voters.iter().copied().filter(|node| !self.is_live(*node)).collect();
             let live = voters.len() - absent.len();
             let majority = voters.len() / 2 + 1;
-            if absent.is_empty() || live > majority {
+            // A group that is merely too small is named too, such as a control group that an earlier release has shrunk.
+            if voters.is_empty() || live > majority {
                 continue;
             }
             if live == majority {

@@ -27,6 +27,8 @@ use crate::tools::{EarlyStop, print};
 
 /// How often the progress of a change is polled.
 const ROUND: Duration = Duration::from_millis(500);
+/// How often a drain prints the cluster's warnings, which say what it waits for.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a shard may take to get the leader asked for.
 const LEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -192,6 +194,7 @@ impl AdminClient<'_> {
     ) -> Result<(), EarlyStop> {
         let deadline = Instant::now() + timeout;
         let mut reported = None;
+        let mut explain_at = Instant::now() + EXPLAIN_INTERVAL;
         loop {
             let state = self.contact.state().await?;
             let votes = state.control.hosts().any(|node| node == member.node);
@@ -200,6 +203,11 @@ impl AdminClient<'_> {
                 writeln!(out, "{}: {left} replicas left to move", member.name)?;
                 out.flush()?;
                 reported = Some(left);
+            } else if Instant::now() >= explain_at {
+                for warning in self.status().await?.warnings {
+                    eprintln!("warning: {warning}");
+                }
+                explain_at = Instant::now() + EXPLAIN_INTERVAL;
             }
             // An ingester that is dead and drained is forgotten at once, so that cannot be undone.
             if left == 0 && !state.is_live(member.node) {

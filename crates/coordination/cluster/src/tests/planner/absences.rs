@@ -50,6 +50,10 @@ fn a_control_group_that_an_earlier_release_has_shrunk_grows_back() {
         bench.settle();
         bench.run();
         assert_eq!(bench.state.control.voters, shrunk, "a fourth voter would be of no use");
+        if ingesters == 3 {
+            let lost = bench.state.lost_redundancy().expect("one of three is down").to_string();
+            assert!(lost.contains("the control group"), "{lost}");
+        }
         bench.join(1, "b");
         bench.run();
         assert_eq!(bench.state.control.voters.len(), ingesters);
