@@ -11,6 +11,7 @@
 mod former_copies;
 mod moved;
 mod namesakes;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -25,11 +26,14 @@ use model::{Epoch, LabelSet, TimestampMs};
 use parking_lot::Mutex;
 use service::{ServiceContext, WorkSize};
 use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
+use storage::MemoryReservation;
 use tracing::warn;
 
 pub(crate) use self::moved::FormerRules;
 pub(crate) use self::namesakes::match_stored_ids;
 use self::namesakes::{KnownLinks, make_id, match_ids};
+pub(crate) use self::takeover::TakeoverError;
+use self::takeover::TakeoverSize;
 use crate::expand::{TemplateExpander, generator_url, view_parameters};
 use crate::gaps::DataGaps;
 use crate::load::LoadedGroup;
@@ -66,6 +70,7 @@ pub(crate) struct GroupAlerts {
     annotations_committed_ms: TimestampMs,
     /// When the former holder was last heard of; kept while taking the group over fails, since that overwrites it in the alert state.
     left_at_ms: Option<TimestampMs>,
+    takeover_size: Option<TakeoverSize>,
 }
 
 /// The alert state that a group's worker passes to its successor in this process.
@@ -119,6 +124,7 @@ impl GroupAlerts {
             slots_committed_ms,
             annotations_committed_ms,
             left_at_ms: None,
+            takeover_size: None,
         }
     }
 
@@ -136,11 +142,12 @@ impl GroupAlerts {
     /// removed rules have no index.
     ///
     /// # Errors
-    /// When the alert state cannot be reached, or the lease is lost already.
+    /// When the alert state cannot be reached, the lease is lost already, or `reservation` cannot grow by the alerts.
     pub(crate) async fn begin(
         &mut self,
         epoch: Epoch,
-    ) -> Result<Vec<(Option<usize>, Vec<LabelSet>)>, SessionError> {
+        reservation: &mut MemoryReservation,
+    ) -> Result<Vec<(Option<usize>, Vec<LabelSet>)>, TakeoverError> {
         if self.left.epoch == Some(epoch) {
             // The former worker's series are inherited with it.
             self.assign_ids();
@@ -153,7 +160,7 @@ impl GroupAlerts {
         let has_progress = self.session.state().level >= ClusterLevel::RECORDING_PROGRESS;
         let has_alerts = namesakes::list_alerting(&self.group).next().is_some();
         if has_progress || (has_alerts && self.has_alert_state()) {
-            left.memories = self.take_over(epoch).await?;
+            left.memories = self.take_over(epoch, reservation).await?;
             left.is_in_state = true;
         }
         self.left = left;
@@ -181,12 +188,20 @@ impl GroupAlerts {
     }
 
     /// Takes the group over in the alert state, and returns the alerts there.
-    async fn take_over(&mut self, epoch: Epoch) -> Result<BTreeMap<RuleId, SharedMemory>, SessionError> {
+    async fn take_over(
+        &mut self,
+        epoch: Epoch,
+        reservation: &mut MemoryReservation,
+    ) -> Result<BTreeMap<RuleId, SharedMemory>, TakeoverError> {
         let lease = self.group.lease();
-        if self.left_at_ms.is_none() {
-            self.left_at_ms = Some(self.session.read_alerts(&lease).await?.touched_ms());
+        if self.left_at_ms.is_none() || self.takeover_size.as_ref().is_none_or(|size| size.epoch != epoch) {
+            let state = self.session.read_alerts(&lease).await?;
+            self.left_at_ms.get_or_insert(state.touched_ms());
+            self.takeover_size = Some(TakeoverSize::measure(&state, epoch));
         }
+        // Each take renews the alerts for notifiers, so they keep firing while the group waits for memory.
         self.take_state(epoch).await?;
+        self.takeover_size.as_ref().expect("it was measured above").reserve(reservation)?;
         // Only a read after the take is sure to have all commands of the former holder.
         let state = self.session.read_alerts(&lease).await?;
         let gap = self.left_at_ms.take().and_then(|left_at_ms| self.gaps.unwatched_since(left_at_ms));

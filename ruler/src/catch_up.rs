@@ -27,7 +27,7 @@ use cluster::{ClusterLevel, ClusterSettings};
 use model::{Epoch, TimeRange, TimestampMs};
 use service::chain;
 use session::{ClusterSession, SessionError};
-use storage::Appender;
+use storage::{Appender, MemoryPool};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
@@ -90,6 +90,7 @@ pub(crate) struct GroupCatchUp {
     pub(crate) schedule: GroupSchedule,
     pub(crate) metrics: CatchUpMetrics,
     pub(crate) status: SharedStatus,
+    pub(crate) memory: Arc<MemoryPool>,
 }
 
 /// A catch-up under one lease.

@@ -57,6 +57,9 @@ pub enum RulerError {
         #[source]
         source: storage::MemoryError,
     },
+    /// A missed evaluation gives way to the current ones.
+    #[error("the ruler has no memory to make up for this evaluation")]
+    CatchUpMemory(#[source] storage::MemoryError),
     /// The rule's tenant writes faster than its limit allows, so the result is not stored.
     #[error("{0}")]
     TenantRate(String),
@@ -116,7 +119,7 @@ impl RulerError {
 
     /// Returns whether the same evaluation may succeed later.
     pub(crate) fn is_temporary(&self) -> bool {
-        self.is_unanswered() || matches!(self, Self::Append(_))
+        self.is_unanswered() || matches!(self, Self::Append(_) | Self::CatchUpMemory(_))
     }
 
     /// Returns whether the query got no response, which says nothing about its result.

@@ -4,7 +4,7 @@
 //! Invariant: `previous` holds, for each rule, the series that were written and have not been ended by a staleness marker;
 //! `inherited` those of the group that was replaced by this one.
 
-mod memory;
+pub(crate) mod memory;
 mod run;
 
 use std::collections::HashSet;
@@ -14,13 +14,13 @@ use std::time::Instant;
 use config::rules::RuleConfig;
 use model::{Epoch, LabelSet, TimestampMs};
 use service::chain;
-use session::{ClusterSession, LiveMembership, LossLog, SessionError};
-use storage::{Appender, MemoryPool};
+use session::{ClusterSession, LiveMembership, LossLog};
+use storage::{Appender, MemoryPool, ReaderClass};
 use tracing::warn;
 
 use self::run::{GroupLost, SlotTotals};
 use crate::RulerError;
-use crate::alerting::{GroupAlerts, LeftAlerts};
+use crate::alerting::{GroupAlerts, LeftAlerts, TakeoverError};
 use crate::endings::{GroupEndings, is_named_by};
 use crate::load::LoadedGroup;
 use crate::metrics::GroupMetrics;
@@ -126,9 +126,10 @@ impl GroupEvaluator {
     /// Begins to evaluate under a lease: continues with the alerts that the former holder left.
     ///
     /// # Errors
-    /// When the alert state cannot be reached, or the lease is lost already.
-    pub(crate) async fn begin(&mut self, epoch: Epoch) -> Result<(), SessionError> {
-        for (position, series) in self.alerts.begin(epoch).await? {
+    /// As [`GroupAlerts::begin`].
+    pub(crate) async fn begin(&mut self, epoch: Epoch) -> Result<(), TakeoverError> {
+        let mut reservation = self.memory.query_for(ReaderClass::Rule, u64::MAX, None).empty();
+        for (position, series) in self.alerts.begin(epoch, &mut reservation).await? {
             match position {
                 Some(index) => self.previous[index].extend(series),
                 None => self.inherited.extend(series),

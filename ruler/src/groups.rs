@@ -239,6 +239,7 @@ impl GroupWorkers {
             queriers: queriers.clone(),
             schedule,
             metrics: metrics.catch_up(group),
+            memory: Arc::clone(&self.ports.memory),
             status: status.clone(),
         };
         let evaluator = GroupEvaluator::new(

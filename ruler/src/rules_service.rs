@@ -5,6 +5,7 @@ use std::sync::Arc;
 use alerts::{AlertState, RuleAlert};
 use config::rules::{PartialResponse, RuleConfig, RuleScope};
 use model::LabelSet;
+use proto::error::memory_short;
 use proto::rules::rules_server::Rules;
 use proto::rules::{
     Alert as WireAlert, AlertmanagersRequest, AlertmanagersResponse, DataGap, DefaultsRequest,
@@ -15,6 +16,9 @@ use tonic::{Request, Response, Status};
 use crate::groups::GroupWorkers;
 use crate::senders::{AlertSenders, KnownAlertmanagers};
 use crate::status::{GroupStatus, RuleStatus};
+
+/// The memory of an alert in a response without its texts, most of it for the map of its annotations.
+const LISTED_ALERT_BYTES: usize = 600;
 
 /// The gRPC service.
 pub(crate) struct RulesService {
@@ -27,8 +31,12 @@ impl Rules for RulesService {
     async fn groups(&self, request: Request<GroupsRequest>) -> Result<Response<GroupsResponse>, Status> {
         let request = request.into_inner();
         let url = self.groups.alert_settings().url_in(&self.groups.ports.session.state());
-        let groups =
-            self.groups.status().into_iter().map(|group| group_to_wire(group, &url, &request)).collect();
+        let groups = self.groups.status();
+        let mut reservation = self.groups.ports.memory.query(u64::MAX).empty();
+        reservation
+            .grow(estimate_bytes(&groups, &request))
+            .map_err(|error| memory_short(error.to_string()))?;
+        let groups = groups.into_iter().map(|group| group_to_wire(group, &url, &request)).collect();
         let last_gap =
             self.groups.ports.gaps.last().map(|gap| DataGap { start_ms: gap.start.0, end_ms: gap.end.0 });
         Ok(Response::new(GroupsResponse { groups, last_gap }))
@@ -53,6 +61,20 @@ impl Rules for RulesService {
         let KnownAlertmanagers { active, dropped } = self.senders.known();
         Ok(Response::new(AlertmanagersResponse { active, dropped }))
     }
+}
+
+/// Returns the memory of the alerts that a request asks for. Their texts are copied into the response, and again when it is encoded.
+fn estimate_bytes(groups: &[GroupStatus], request: &GroupsRequest) -> u64 {
+    let limit = if request.without_alerts { 0 } else { request.alert_limit.unwrap_or(u64::MAX) };
+    let mut bytes = 0;
+    for rule in groups.iter().flat_map(|group| &group.rules) {
+        for (labels, alert) in rule.alerts.iter().take(limit as usize) {
+            let text_bytes: usize =
+                alert.annotations.iter().map(|(name, text)| name.len() + text.len()).sum();
+            bytes += LISTED_ALERT_BYTES + 2 * (labels.as_bytes().len() + text_bytes);
+        }
+    }
+    bytes as u64
 }
 
 fn group_to_wire(group: GroupStatus, external_url: &str, request: &GroupsRequest) -> WireGroup {

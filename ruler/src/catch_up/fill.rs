@@ -14,12 +14,13 @@ use config::rules::{PartialResponse, RecordingRule, RuleConfig};
 use futures::future::join_all;
 use model::{LabelSet, SampleValue, TimestampMs, stale_nan};
 use service::chain;
-use storage::AppendOutcome;
+use storage::{AppendOutcome, MemoryReservation, QueryMemory, SeriesWrite};
 
 use super::backlog::NextSlot;
 use super::evidence::{OutageEvidence, read_delete_mark};
 use super::{CHANGED_REASON, CatchUpPorts, GroupCatchUp};
 use crate::RulerError;
+use crate::group::memory::estimate_bytes;
 use crate::query::LiveQueriers;
 use crate::recorder::{GroupRecorder, RuleSeries, WAITING_SERIES_MAX, append};
 
@@ -31,6 +32,8 @@ pub(super) struct SlotFiller {
     recorder: GroupRecorder,
     queriers: LiveQueriers,
     ports: CatchUpPorts,
+    /// It has the priority of a dashboard, which leaves room for current evaluations.
+    memory: QueryMemory,
     /// Nothing is stored once the cluster has another one.
     pub(super) delete_mark: Option<u32>,
     /// Up to this slot, the former ruler may have evaluated the group without committing that.
@@ -61,6 +64,7 @@ impl SlotFiller {
             recorder: owner.recorder.clone(),
             queriers,
             ports: owner.ports.clone(),
+            memory: owner.memory.query(u64::MAX),
             delete_mark,
             uncommitted_ms,
             previous: None,
@@ -153,6 +157,7 @@ impl SlotFiller {
         let mut errors: Vec<(usize, RulerError)> = Vec::new();
         let mut writes = Vec::new();
         let mut waiting_series = 0;
+        let mut reservation = self.memory.empty();
         for index in run {
             let RuleConfig::Recording(rule) = &group.rules[index] else { continue };
             let metrics = &group.inputs.rules[index].metrics;
@@ -167,7 +172,7 @@ impl SlotFiller {
                 }
                 continue;
             }
-            match self.find_missing(rule, time_ms, slot).await {
+            match self.find_missing(rule, time_ms, slot, &mut reservation).await {
                 Ok(missing) => {
                     slot.series.extend(missing.iter().map(|(labels, _)| labels.clone()));
                     waiting_series += missing.len();
@@ -178,6 +183,7 @@ impl SlotFiller {
             if waiting_series >= WAITING_SERIES_MAX {
                 errors.extend(self.store_together(std::mem::take(&mut writes), time_ms).await);
                 waiting_series = 0;
+                reservation = self.memory.empty();
             }
             if errors.iter().any(|(_, error)| error.is_temporary()) {
                 break;
@@ -193,8 +199,9 @@ impl SlotFiller {
         rule: &RecordingRule,
         time_ms: TimestampMs,
         slot: &SlotResults,
+        reservation: &mut MemoryReservation,
     ) -> Result<RuleSeries, RulerError> {
-        let mut missing = self.evaluate(rule, time_ms).await?;
+        let mut missing = self.evaluate(rule, time_ms, reservation).await?;
         let shared = missing.extract_if(.., |(labels, _)| slot.series.contains(labels)).count();
         // An evaluation a moment earlier or later chose other series, as `topk` may. Both together would be wrong.
         let stored = slot.series.iter().filter(|labels| labels.metric_name() == rule.record).count();
@@ -213,9 +220,16 @@ impl SlotFiller {
         groups.iter().flat_map(|group| group.recording_rules()).filter(|rule| rule.record == name).count()
     }
 
-    async fn evaluate(&self, rule: &RecordingRule, time_ms: TimestampMs) -> Result<RuleSeries, RulerError> {
+    async fn evaluate(
+        &self,
+        rule: &RecordingRule,
+        time_ms: TimestampMs,
+        reservation: &mut MemoryReservation,
+    ) -> Result<RuleSeries, RulerError> {
         let _permit = self.ports.query_permits.acquire().await.expect("nothing closes the semaphore");
         let result = self.queriers.instant(&rule.expr, time_ms).await?;
+        let bytes = estimate_bytes(&RuleConfig::Recording(rule.clone()), &result, 0, 0);
+        reservation.grow(bytes).map_err(RulerError::CatchUpMemory)?;
         self.recorder.name_results(rule, result).await
     }
 
@@ -258,7 +272,12 @@ impl SlotFiller {
 
     async fn stored_at(&self, time_ms: TimestampMs) -> Result<HashSet<LabelSet>, RulerError> {
         let _permit = self.ports.query_permits.acquire().await.expect("nothing closes the semaphore");
-        self.queriers.list_stored(&self.recorder.group, time_ms).await
+        let stored = self.queriers.list_stored(&self.recorder.group, time_ms).await?;
+        // The set counts by the allocator's figure from now on. It is kept only if there is room for its staleness markers too.
+        let bytes: usize =
+            stored.iter().map(|labels| size_of::<SeriesWrite>() + labels.as_bytes().len()).sum();
+        self.memory.empty().grow(bytes as u64).map_err(RulerError::CatchUpMemory)?;
+        Ok(stored)
     }
 
     async fn store(&self, series: RuleSeries, time_ms: TimestampMs) -> Result<AppendOutcome, RulerError> {

@@ -26,7 +26,7 @@ const ALERTING_STATE: SeriesCost = SeriesCost { bytes: 800, copies: 3 };
 const SERIES_PER_ALERT: usize = 2;
 
 /// Returns the bytes to reserve for a result, of a rule that has written `written_series` before and keeps at most `alerts_max` alerts.
-pub(super) fn estimate_bytes(
+pub(crate) fn estimate_bytes(
     rule: &RuleConfig,
     result: &[QuerySample],
     written_series: usize,

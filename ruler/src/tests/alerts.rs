@@ -234,6 +234,35 @@ async fn alerts_follow_their_rules_among_namesakes() {
 }
 
 #[tokio::test]
+async fn a_group_whose_alerts_do_not_fit_waits_alone_and_keeps_them() {
+    let mut bench =
+        RulerBench::new(&format!("{ONE_ALERT}- {{name: h, rules: [{{record: small, expr: one}}]}}\n"));
+    bench.add_querier("q", |query, _| {
+        let instances = if query == "one" { 0..1 } else { 0..20 };
+        Ok(instances.map(|number| (set(&[("instance", &number.to_string())]), 0.0)).collect())
+    });
+    bench.control.raise_level();
+    let (first, ruler) = bench.start("r0").await;
+    until(|| active_at(&ruler).is_some() && bench.control.alerts() == 20).await;
+    let active_at_ms = active_at(&ruler);
+    stop(first).await;
+
+    let account = storage::MemoryAccount::new(1_000_000, || 0);
+    let other_work = account.reserve_with_priority(840_000);
+    bench.memory = storage::MemoryPool::within(u64::MAX, &account);
+    let (second, ruler) = bench.start("r1").await;
+    let rule = |group: usize| ruler.groups().remove(group).rules.remove(0);
+    until(|| rule(0).last_error.contains("the 20 alerts of this group, of which Down has most")).await;
+    until(|| rule(1).health == RuleHealth::Good).await;
+    assert_eq!(bench.control.alerts(), 20);
+
+    drop(other_work);
+    until(|| rule(0).health == RuleHealth::Good).await;
+    assert_eq!(active_at(&ruler), active_at_ms);
+    stop(second).await;
+}
+
+#[tokio::test]
 async fn a_rule_that_outgrows_the_memory_fails_alone_and_keeps_its_alerts() {
     let mut bench = RulerBench::new(&format!("{ONE_ALERT}  - {{record: small, expr: one}}\n"));
     bench.memory = storage::MemoryPool::within(u64::MAX, &storage::MemoryAccount::new(100_000, || 0));

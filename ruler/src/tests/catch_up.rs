@@ -119,6 +119,20 @@ async fn a_rule_with_incomplete_input_and_its_readers_are_left_out_and_shown() {
 }
 
 #[tokio::test]
+async fn a_catch_up_leaves_the_last_memory_to_current_evaluations() {
+    let mut bench = RulerBench::with_control(RULES, control_with_window);
+    bench.memory = storage::MemoryPool::within(u64::MAX, &storage::MemoryAccount::new(50_000, || 38_000));
+    bench.add_failing_querier();
+    bench.control.raise_level();
+    let (context, ruler) = bench.start("r").await;
+    until(|| !ruler.groups()[0].missing_results.is_empty()).await;
+    let reason = ruler.groups().remove(0).missing_results.remove(0).reason;
+    assert!(reason.contains("no memory to make up for"), "{reason}");
+    until(|| ruler.groups()[0].rules[0].last_error.is_empty()).await;
+    stop(context).await;
+}
+
+#[tokio::test]
 async fn nothing_is_filled_when_it_is_switched_off() {
     let mut bench = RulerBench::with_control(RULES, control_with_window);
     bench.catch_up_max_age = Some(Duration::ZERO);
