@@ -9,6 +9,7 @@ use config::norn::NornConfig;
 use discovery::ScrapeConfig;
 use discovery::kubernetes::KubernetesClusters;
 use remote_write_client::RemoteReceivers;
+use storage::MemoryPool;
 
 /// The default number of samples that may wait for an append, over all targets.
 const WAITING_SAMPLES_MAX: usize = 4_000_000;
@@ -44,6 +45,8 @@ pub struct ScraperConfig {
     pub bodies_bytes_max: usize,
     /// How many bytes the labels of dropped targets may take in one list; further ones are only counted.
     pub listed_bytes_max: usize,
+    /// New targets and lists of targets reserve from it.
+    pub memory: Arc<MemoryPool>,
     /// Whether samples are appended to the shards; an agent only sends them to `remotes`.
     pub stores_samples: bool,
     /// How long samples wait for an append before they are dropped and counted.
@@ -76,6 +79,7 @@ impl ScraperConfig {
             series_bytes_max: SERIES_BYTES_MAX,
             bodies_bytes_max: BODIES_BYTES_MAX,
             listed_bytes_max: Self::LISTED_BYTES_MAX,
+            memory: MemoryPool::new(u64::MAX),
             stores_samples: true,
             retry_for: RETRY_FOR,
             unscraped_alarm_delay: UNSCRAPED_ALARM_DELAY,

@@ -19,6 +19,7 @@
 //! Not here: the formats and relabeling (`scrape`), where samples go (`writer`), how targets are found (the crate
 //! `discovery`) and asked (`http_client`).
 
+mod admission;
 mod body;
 mod check;
 mod collect;

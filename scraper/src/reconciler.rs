@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
+use crate::admission::admit;
 use crate::endings::{self, OpenSeries};
 use crate::held_scrapes;
 use crate::ownership::{HAND_OVER_WAIT, TargetOwnership};
@@ -36,6 +37,8 @@ use crate::target_loop::{self, LoopEnd};
 const LEASE_CHECK: Duration = Duration::from_secs(1);
 /// How long after its start a scraper is not ready if others have discovered more. That holds up a rollout, which would replace those too.
 const DISCOVERY_WAIT_MAX: Duration = Duration::from_secs(600);
+/// How often targets that wait for memory are tried again.
+const ADMISSION_RETRY: Duration = Duration::from_secs(5);
 
 /// The membership under which loops may scrape, and from when: the previous owners of their targets may still do so until then.
 #[derive(Clone, Copy)]
@@ -52,6 +55,9 @@ pub(crate) struct LoopReconciler {
     gate: ReadyGate,
     loops: JoinSet<()>,
     running: HashMap<u64, RunningLoop>,
+    /// The owned targets for which there is no memory.
+    waiting: Vec<Arc<TargetStatus>>,
+    admitted_at: Instant,
     removed: RemovedTargets,
     /// The plan that was seen last.
     seen: Option<ScrapePlan>,
@@ -87,6 +93,8 @@ impl LoopReconciler {
             targets,
             loops: JoinSet::new(),
             running: HashMap::new(),
+            waiting: Vec::new(),
+            admitted_at: Instant::now(),
             removed: RemovedTargets::default(),
             seen: None,
             carried_out: ScrapePlan::default(),
@@ -134,6 +142,10 @@ impl LoopReconciler {
             TargetOwnership::new(self.shared.session.presumed_membership(), &self.shared.session.state());
         let targets = self.targets.borrow_and_update().clone();
         self.update_gate(&ownership, &targets);
+        if !self.waiting.is_empty() && self.admitted_at.elapsed() >= ADMISSION_RETRY {
+            self.admitted_at = Instant::now();
+            self.seen = None;
+        }
         if self.seen.as_ref().is_some_and(|(owned, list)| *owned == ownership && Arc::ptr_eq(list, &targets))
         {
             return;
@@ -236,29 +248,47 @@ impl LoopReconciler {
         of_peers: &HashSet<u64>,
     ) {
         let handed_over = self.scrapes_from.max(Instant::now() + HAND_OVER_WAIT);
+        // A target may have begun to wait just now, while a peer still scrapes it.
+        let waited: HashSet<u64> = self.waiting.drain(..).map(|status| status.target.identity).collect();
+        let mut statuses = Vec::new();
+        let mut new = Vec::new();
         for target in ownership.owned(&targets.targets) {
             if let Some(running) = self.running.get(&target.identity) {
                 running.status.set_origin(&target.origin);
+            } else if replaced.contains_key(&target.identity) {
+                statuses.push(TargetStatus::new(target.clone()));
+            } else {
+                new.push(target.clone());
+            }
+        }
+        statuses.extend(admit(new, &self.shared.memory));
+        for status in statuses.into_iter().map(Arc::new) {
+            if status.is_waiting {
+                self.waiting.push(status);
                 continue;
             }
-            let status = Arc::new(TargetStatus::new(target.clone()));
+            let identity = status.target.identity;
             let (end, ended) = oneshot::channel();
-            let former = replaced.remove(&target.identity);
+            let former = replaced.remove(&identity);
             self.loops.spawn(target_loop::run(
                 self.shared.clone(),
                 status.clone(),
-                if of_peers.contains(&target.identity) { handed_over } else { self.scrapes_from },
+                if of_peers.contains(&identity) || waited.contains(&identity) {
+                    handed_over
+                } else {
+                    self.scrapes_from
+                },
                 former,
                 ended,
             ));
-            self.running.insert(target.identity, RunningLoop { end, status });
+            self.running.insert(identity, RunningLoop { end, status });
         }
     }
 
     /// Publishes the owned targets, and a share of the dropped ones, so that each is shown by one scraper.
     fn show(&self, ownership: &TargetOwnership, targets: &TargetList) {
         let dropped = targets.dropped.iter().filter(|dropped| ownership.shows(dropped));
-        let statuses = self.running.values().map(|running| &running.status);
+        let statuses = self.running.values().map(|running| &running.status).chain(&self.waiting);
         let statuses: Vec<_> = statuses.filter(|status| ownership.owns(&status.target)).collect();
         let active = statuses.iter().map(|status| (status.target.identity, Arc::clone(status)));
         self.board.show(ReportedTargets { active: active.collect(), dropped: dropped.cloned().collect() });

@@ -14,6 +14,7 @@ use proto::scrape::scrape_server::ScrapeServer;
 use remote_write_client::RemoteReceivers;
 use service::{BlockingLimit, ServiceContext};
 use session::{ClusterSession, LossLog};
+use storage::MemoryPool;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -53,6 +54,8 @@ pub(crate) struct ScraperShared {
     pub(crate) decoded_bodies: Arc<Semaphore>,
     pub(crate) bodies_bytes_max: usize,
     pub(crate) stores_samples: bool,
+    /// See [`ScraperConfig::memory`].
+    pub(crate) memory: Arc<MemoryPool>,
     /// Memory for cached series.
     pub(crate) series: Arc<SeriesRoom>,
     /// Space for series that wait for their staleness markers.
@@ -119,6 +122,7 @@ impl Scraper {
             decoded_bodies: Arc::new(Semaphore::new(config.bodies_bytes_max)),
             bodies_bytes_max: config.bodies_bytes_max,
             stores_samples: config.stores_samples,
+            memory: config.memory,
             series: SeriesRoom::new(config.series_bytes_max),
             waiting_room: Arc::new(Semaphore::new(WAITING_SERIES_MAX)),
             waiting_series: WaitingSeries::default(),
@@ -160,6 +164,7 @@ impl Scraper {
             targets: self.targets.subscribe(),
             name,
             listed_bytes_max: self.listed_bytes_max,
+            memory: Arc::clone(&self.shared.memory),
             listings: Arc::new(BlockingLimit::new(LISTINGS_MAX)),
         };
         Some(Routes::new(ScrapeServer::new(service)))

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use config::RelabelRule;
 use model::{LabelSet, MetricMetadata};
+use proto::error::memory_short;
 use proto::scrape::scrape_server::Scrape;
 use proto::scrape::{
     DroppedTarget, PlacementsRequest, PlacementsResponse, RelabelRule as WireRule, RelabelStep as WireStep,
@@ -14,6 +15,7 @@ use proto::scrape::{
 use proto::selectors::target_matchers_from_wire;
 use scrape::{RelabelResult, RelabelStep, relabel_steps};
 use service::BlockingLimit;
+use storage::{MemoryPool, MemoryReservation};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
@@ -25,6 +27,10 @@ use crate::target_list::TargetList;
 const METADATA_MAX: usize = 100_000;
 /// How many lists of targets are made at once.
 pub(crate) const LISTINGS_MAX: usize = 2;
+/// The memory of a label in a map, without its text.
+const LABEL_BYTES: usize = 100;
+/// The memory of a target or a family in a response, without its labels.
+const ENTRY_BYTES: usize = 400;
 
 /// Handles requests about targets.
 #[derive(Clone)]
@@ -36,6 +42,7 @@ pub(crate) struct ScrapeService {
     pub(crate) name: String,
     /// See [`crate::ScraperConfig::listed_bytes_max`].
     pub(crate) listed_bytes_max: usize,
+    pub(crate) memory: Arc<MemoryPool>,
     pub(crate) listings: Arc<BlockingLimit>,
 }
 
@@ -45,8 +52,8 @@ impl Scrape for ScrapeService {
         let service = self.clone();
         let listing = self.listings.run(move || service.list_targets(request.get_ref())).await;
         listing
+            .map_err(|error| Status::internal(format!("cannot list the targets: {error}")))?
             .map(Response::new)
-            .map_err(|error| Status::internal(format!("cannot list the targets: {error}")))
     }
 
     async fn placements(
@@ -68,12 +75,17 @@ impl Scrape for ScrapeService {
         displayed.retain(|status| is_meant(&status.target.labels));
         displayed.sort_by(|a, b| a.target.labels.cmp(&b.target.labels));
         let mut entries = Vec::new();
+        let mut reservation = self.memory.query(u64::MAX).empty();
         for status in displayed {
             // The metadata of a target are returned completely or not at all.
             if entries.len() >= limit {
                 break;
             }
             let reported = status.metadata().select(&family);
+            reserve(
+                &mut reservation,
+                reported.len() * (ENTRY_BYTES + estimate_map_bytes(&status.target.labels)),
+            )?;
             entries.extend(reported.iter().map(|known| reported_metadata(&status, known)));
         }
         Ok(Response::new(TargetMetadataResponse { entries }))
@@ -94,6 +106,15 @@ impl Scrape for ScrapeService {
     }
 }
 
+/// Returns the memory of labels as a map in a response, and once more when that is encoded.
+fn estimate_map_bytes(labels: &LabelSet) -> usize {
+    labels.iter().count() * LABEL_BYTES + 2 * labels.as_bytes().len()
+}
+
+fn reserve(reservation: &mut MemoryReservation, bytes: usize) -> Result<(), Status> {
+    reservation.grow(bytes as u64).map_err(|error| memory_short(error.to_string()))
+}
+
 fn step(rule: &RelabelRule, step: &RelabelStep) -> WireStep {
     let rule = WireRule {
         source_labels: rule.source_labels.clone(),
@@ -110,13 +131,18 @@ fn step(rule: &RelabelRule, step: &RelabelStep) -> WireStep {
 
 impl ScrapeService {
     /// Lists the targets that a request asks for, and counts the other dropped ones of its pools.
-    fn list_targets(&self, request: &TargetsRequest) -> TargetsResponse {
+    fn list_targets(&self, request: &TargetsRequest) -> Result<TargetsResponse, Status> {
+        let mut reservation = self.memory.query(u64::MAX).empty();
         let displayed = self.board.displayed();
         let is_in_pool = |pool: &str| request.scrape_pool.is_empty() || request.scrape_pool == pool;
         let mut response = TargetsResponse::default();
         for status in displayed.active.values() {
             if !request.without_active && is_in_pool(&status.target.job.job_name) {
-                response.active.push(self.active(status, request));
+                let discovered =
+                    if request.without_discovered_labels { LabelSet::empty() } else { status.discovered() };
+                let label_bytes = estimate_map_bytes(&discovered) + estimate_map_bytes(&status.target.labels);
+                reserve(&mut reservation, ENTRY_BYTES + label_bytes)?;
+                response.active.push(self.active(status, &discovered));
             }
         }
         response.active.sort_by(|a, b| (&a.scrape_pool, &a.scrape_url).cmp(&(&b.scrape_pool, &b.scrape_url)));
@@ -127,6 +153,12 @@ impl ScrapeService {
             if is_wanted && listed_bytes < self.listed_bytes_max {
                 let labels = target.discovered();
                 listed_bytes += labels.as_bytes().len();
+                let label_bytes = if request.reads_packed_labels {
+                    2 * labels.as_bytes().len()
+                } else {
+                    estimate_map_bytes(&labels)
+                };
+                reserve(&mut reservation, size_of::<DroppedTarget>() + label_bytes)?;
                 response.dropped.push(dropped_to_wire(&target.job.job_name, &labels, request));
             } else {
                 response.is_cut |= is_wanted;
@@ -135,17 +167,15 @@ impl ScrapeService {
         }
         response.unlisted_dropped =
             unlisted.into_iter().map(|(pool, count)| (pool.to_owned(), count)).collect();
-        response
+        Ok(response)
     }
 
-    fn active(&self, status: &TargetStatus, request: &TargetsRequest) -> WireTarget {
-        let discovered =
-            if request.without_discovered_labels { LabelSet::empty() } else { status.discovered() };
+    fn active(&self, status: &TargetStatus, discovered: &LabelSet) -> WireTarget {
         let target = &status.target;
         let last = status.last();
         WireTarget {
             scrape_pool: target.job.job_name.clone(),
-            discovered_labels: label_map(&discovered).into_iter().collect(),
+            discovered_labels: label_map(discovered).into_iter().collect(),
             labels: label_map(&target.labels).into_iter().collect(),
             scrape_url: target.url.to_string(),
             global_url: target.url.to_string(),

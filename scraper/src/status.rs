@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
+use storage::MemoryReservation;
 
 use crate::families::KnownFamilies;
 use crate::populate::{DiscardedTarget, before_relabeling};
@@ -57,6 +58,10 @@ pub(crate) struct TargetStatus {
     metadata: Mutex<KnownFamilies>,
     /// Whether something of the target was dropped since [`Self::take_lost`].
     lost: AtomicBool,
+    /// Whether it has no loop, for lack of memory.
+    pub(crate) is_waiting: bool,
+    /// Held until the first scrape. From then on the target counts by the allocator's figure.
+    reservation: Mutex<Option<Arc<MemoryReservation>>>,
 }
 
 impl TargetStatus {
@@ -69,7 +74,19 @@ impl TargetStatus {
             limit: Mutex::default(),
             metadata: Mutex::default(),
             lost: AtomicBool::new(false),
+            is_waiting: false,
+            reservation: Mutex::default(),
         }
+    }
+
+    pub(crate) fn admitted(target: Arc<ScrapeTarget>, reservation: Arc<MemoryReservation>) -> Self {
+        Self { reservation: Mutex::new(Some(reservation)), ..Self::new(target) }
+    }
+
+    pub(crate) fn waiting(target: Arc<ScrapeTarget>) -> Self {
+        let error = "the scraper has no memory for the new targets of this job".to_owned();
+        let last = LastScrape { health: TargetHealth::Down, error, ..LastScrape::default() };
+        Self { is_waiting: true, last: Mutex::new(last), ..Self::new(target) }
     }
 
     /// Returns the labels before relabeling.
@@ -113,6 +130,7 @@ impl TargetStatus {
 
     pub(crate) fn set(&self, last: LastScrape) {
         *self.last.lock() = last;
+        *self.reservation.lock() = None;
     }
 }
 
@@ -161,9 +179,15 @@ impl StatusBoard {
         self.targets.lock().clone()
     }
 
-    /// Returns the placements of the active targets.
+    /// Returns the placements of the targets that are scraped.
     pub(crate) fn placements(&self) -> Vec<u64> {
-        self.targets.lock().active.values().map(|status| status.target.placement).collect()
+        self.targets
+            .lock()
+            .active
+            .values()
+            .filter(|status| !status.is_waiting)
+            .map(|status| status.target.placement)
+            .collect()
     }
 
     pub(crate) fn show(&self, displayed: ReportedTargets) {

@@ -420,6 +420,31 @@ async fn a_proxy_is_told_the_whole_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_job_with_too_many_new_targets_waits_alone_until_there_is_memory() {
+    let cluster = ScraperCluster::start();
+    let target = HttpTarget::start(TargetPage::text("")).await;
+    let groups: Vec<String> =
+        (0..10).map(|pod| format!("{{targets: ['{}'], labels: {{pod: p{pod}}}}}", target.address)).collect();
+    let large = format!("{{job_name: large, static_configs: [{}]}}", groups.join(", "));
+    let small = format!("{{job_name: small, static_configs: [{}]}}", groups[0]);
+    let jobs = jobs(&format!("global: {{scrape_interval: 1s}}\nscrape_configs: [{large}, {small}]"));
+    let account = storage::MemoryAccount::new(1_000_000, || 0);
+    let other_work = account.reserve_with_priority(600_000);
+    let config =
+        ScraperConfig { memory: storage::MemoryPool::within(u64::MAX, &account), ..ScraperConfig::new(jobs) };
+    let running = cluster.scraper_with("scraper-0", config, WriterConfig::default()).await;
+    cluster.find(|record| record.series.contains(r#"job="small""#)).await;
+    until("the targets", async || cluster.targets(&running).await.active.len() == 11).await;
+    for target in cluster.targets(&running).await.active {
+        assert_eq!(target.last_error.contains("no memory"), target.scrape_pool == "large", "{target:?}");
+    }
+
+    drop(other_work);
+    cluster.find(|record| record.series.contains(r#"job="large""#)).await;
+    until("the first scrapes", async || account.usage().reserved_bytes == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_scraper_lists_the_targets_that_are_asked_for_and_counts_the_other_dropped_ones() {
     let cluster = ScraperCluster::start();
     let address = &HttpTarget::start(TargetPage::text("")).await.address;

@@ -55,6 +55,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         listed_bytes_max: (memory::for_listed_targets_bytes() as usize).min(ScraperConfig::LISTED_BYTES_MAX),
         waiting_samples_max: memory::for_waiting_samples_bytes(builder.settings.mode) as usize
             / ScraperConfig::WAITING_SAMPLE_BYTES,
+        memory: storage::MemoryPool::within(u64::MAX, &builder.process.memory),
         stores_samples: !builder.settings.is_agent,
         asks_for_zstd: builder.settings.features.zstd_scrape(),
         ..ScraperConfig::new(settings.scrape_configs.clone())
