@@ -26,6 +26,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         external_url: format!("http://127.0.0.1:{port}"),
         version: "example".to_owned(),
         tenants: None,
+        memory: None,
     };
     let notifier = NotifierRole::new(config, &context, Arc::new(MemoryStore::default()), setup);
     let router =

@@ -34,6 +34,7 @@ use route_table::{Endpoint, RouteTable, any, get};
 use serde::Serialize;
 use serde_json::json;
 use service::BlockingLimit;
+use storage::{MemoryError, MemoryPool, MemoryReservation, ReaderClass};
 use tokio::sync::{Semaphore, watch};
 
 use self::error::ApiError;
@@ -48,6 +49,8 @@ use crate::worker::FailureReasons;
 const BODY_BYTES_MAX: usize = 16 << 20;
 /// How many lists are begun at once. Each holds its compiled filters meanwhile.
 pub(crate) const LISTINGS_MAX: usize = 4;
+/// The memory that a list or a plan needs for each alert, whose texts it only borrows.
+const ALERT_WORK_BYTES: usize = 256;
 const JSON_HEADERS: [(header::HeaderName, &str); 2] =
     [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
 
@@ -64,6 +67,7 @@ pub(crate) struct AlertmanagerApi {
     pub(crate) failures: watch::Receiver<FailureReasons>,
     /// The silences as of the last request, kept so that each pattern is compiled once. Locked only off the async threads.
     pub(crate) silences: Mutex<Arc<SilenceIndex>>,
+    pub(crate) memory: Arc<MemoryPool>,
     /// Allows [`LISTINGS_MAX`] at once.
     pub(crate) listings: BlockingLimit,
     /// Allows [`LONG_LISTS_MAX`] at once.
@@ -78,6 +82,17 @@ impl AlertmanagerApi {
     ) -> Result<Response, ApiError> {
         let api = Arc::clone(&self);
         self.listings.run(move || make(&api)).await?
+    }
+
+    /// Reserves the memory to list or plan all alerts, and this many new ones.
+    fn reserve_for_alerts(
+        &self,
+        reader: ReaderClass,
+        new_alerts: usize,
+    ) -> Result<MemoryReservation, MemoryError> {
+        let view = self.view.borrow().clone();
+        let alerts = view.ruled.len() + view.state.alerts().count() + new_alerts;
+        self.memory.query_for(reader, u64::MAX, None).reserve((alerts * ALERT_WORK_BYTES) as u64)
     }
 
     /// Returns the present state with its silences. Sorts all alerts and compiles new patterns: not for the async threads.

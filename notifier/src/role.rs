@@ -10,6 +10,7 @@ use model::TimestampMs;
 use operator::OperatorFollower;
 use route_table::RouteTable;
 use service::{BlockingLimit, ServiceContext};
+use storage::{MemoryAccount, MemoryPool};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tracing::warn;
@@ -37,6 +38,8 @@ pub struct NotifierConfig {
     pub version: String,
     /// The tenants of the access file, who cannot inhibit one another's alerts.
     pub tenants: FollowedTenants,
+    /// Lists and new posted alerts reserve from it. Without one, none is refused.
+    pub memory: Option<Arc<MemoryAccount>>,
 }
 
 /// One replica of the built-in Alertmanager.
@@ -85,6 +88,10 @@ impl NotifierRole {
             metrics: self.metrics.clone(),
             failures: self.failures.subscribe(),
             silences: parking_lot::Mutex::default(),
+            memory: match &self.config.memory {
+                Some(account) => MemoryPool::within(u64::MAX, account),
+                None => MemoryPool::new(u64::MAX),
+            },
             listings: BlockingLimit::new(api::LISTINGS_MAX),
             long_lists: Arc::new(Semaphore::new(api::LONG_LISTS_MAX)),
         }))

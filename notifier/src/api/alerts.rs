@@ -11,6 +11,7 @@ use model::labels::quote;
 use model::{LabelSet, TimestampMs};
 use serde_json::Value;
 use service::WorkSize;
+use storage::ReaderClass;
 
 use super::body::{self, BodyObject, ReceivedRequest, WRONG_FORM};
 use super::error::ApiError;
@@ -82,8 +83,9 @@ pub(super) async fn list(
 fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiError> {
     let filter = AlertFilter::read(caller, parameters)?;
     let limit = AlertLimit::read(parameters)?;
+    let reservation = api.reserve_for_alerts(ReaderClass::Dashboard, 0)?;
     let (snapshot, silences) = api.snapshot();
-    api.respond_in_parts(|mut json| async move {
+    api.respond_in_parts(reservation, |mut json| async move {
         let alerts = select_alerts(&snapshot, silences, filter, limit);
         json.raw("[");
         for (position, listed) in alerts.iter().enumerate() {
@@ -127,18 +129,18 @@ pub(super) async fn post(
     let request = body::receive(request).await?;
     let size = WorkSize::small_if(request.body.len() <= SMALL_BODY_BYTES_MAX);
     let store = Arc::clone(&api.store);
-    let (commands, errors) = size.run(move || read_posted(&api, &caller, &request)).await??;
+    let (commands, refusal) = size.run(move || read_posted(&api, &caller, &request)).await??;
     // Valid alerts are accepted even if others are invalid.
     futures::future::try_join_all(commands.into_iter().map(|command| store.commit(command))).await?;
-    if errors.is_empty() { Ok(().into_response()) } else { Err(ApiError::content(errors.join("\n"))) }
+    refusal.map_or_else(|| Ok(().into_response()), Err)
 }
 
-/// Reads posted alerts. Returns the commands that store the valid ones, and the errors of the others.
+/// Reads posted alerts. Returns the commands that store the valid ones, and why the others are refused.
 fn read_posted(
     api: &AlertmanagerApi,
     caller: &Caller,
     request: &ReceivedRequest,
-) -> Result<(Vec<AlertmanagerCommand>, Vec<String>), ApiError> {
+) -> Result<(Vec<AlertmanagerCommand>, Option<ApiError>), ApiError> {
     let posted = body::read(request, "alerts")?;
     let now = TimestampMs::now();
     let resolve_timeout_ms = api.setup.borrow().config.resolve_timeout_ms;
@@ -181,7 +183,16 @@ fn read_posted(
         });
         errors.extend(refusal);
     }
-    Ok((AlertmanagerCommand::put_alerts(state.news(valid)), errors))
+    let mut refusal = (!errors.is_empty()).then(|| ApiError::content(errors.join("\n")));
+    // New alerts must leave the room to notify of all. Known ones are still renewed and resolved.
+    let new_alerts = valid.iter().filter(|alert| state.alert(&alert.labels).is_none()).count();
+    if new_alerts > 0
+        && let Err(error) = api.reserve_for_alerts(ReaderClass::Rule, new_alerts)
+    {
+        valid.retain(|alert| state.alert(&alert.labels).is_some());
+        refusal = Some(error.into());
+    }
+    Ok((AlertmanagerCommand::put_alerts(state.news(valid)), refusal))
 }
 
 /// An alert as it was posted.

@@ -5,6 +5,7 @@ use axum::response::{IntoResponse, Response};
 use model::ErrorKind;
 use request_body::BodyError;
 use serde_json::json;
+use storage::MemoryError;
 use tokio::task::JoinError;
 
 use crate::store::CommitError;
@@ -59,6 +60,12 @@ impl From<BodyError> for ApiError {
             BodyError::Late | BodyError::Memory(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::Sentence(status, error.to_string())
+    }
+}
+
+impl From<MemoryError> for ApiError {
+    fn from(error: MemoryError) -> Self {
+        Self::Sentence(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
     }
 }
 

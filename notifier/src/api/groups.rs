@@ -9,6 +9,7 @@ use alertmanager::{AlertGroup, InhibitionIndex, LastSteps, PlannerInput, plan};
 use axum::extract::{Query, State};
 use axum::response::Response;
 use serde_json::json;
+use storage::ReaderClass;
 
 use super::alerts::AlertFilter;
 use super::error::ApiError;
@@ -37,11 +38,12 @@ pub(super) async fn list(
 fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -> Result<Response, ApiError> {
     let filter = AlertFilter::read(caller, parameters)?;
     let with_muted = flag(parameters, "muted");
+    let reservation = api.reserve_for_alerts(ReaderClass::Dashboard, 0)?;
     let (snapshot, silences) = api.snapshot();
     let mut groups = snapshot.look(&silences, &LastSteps::default(), |look| {
         select_groups(&snapshot, look, &filter, &api.external_url)
     });
-    api.respond_in_parts(|mut json| async move {
+    api.respond_in_parts(reservation, |mut json| async move {
         // An alert also names the receivers of muted groups that are not listed.
         let receivers = collect_receivers(&snapshot, &groups);
         groups.retain(|listed| with_muted || listed.group.muted_by.is_empty());

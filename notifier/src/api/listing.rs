@@ -1,4 +1,4 @@
-//! Writes lists of alerts as the client reads them. A list holds the alerts of its snapshot by reference, and one part of its text.
+//! Writes lists of alerts and silences as the client reads them. A list holds them by reference, and one part of its text.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use model::LabelSet;
 use response_body::{PartSender, ResponseBody, stream_parts};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
+use storage::MemoryReservation;
 
 use super::error::ApiError;
 use super::query::QueryParameters;
@@ -66,6 +67,7 @@ impl AlertmanagerApi {
     /// Answers with what `write` writes. Its first part is written at once: not for the async threads.
     pub(super) fn respond_in_parts<F>(
         &self,
+        reservation: MemoryReservation,
         write: impl FnOnce(ListWriter) -> F,
     ) -> Result<Response, ApiError>
     where
@@ -78,11 +80,11 @@ impl AlertmanagerApi {
         let Ok(permit) = Arc::clone(&self.long_lists).try_acquire_owned() else {
             let message =
                 format!("{LONG_LISTS_MAX} long lists are being read already: try again, or use a filter");
-            tracing::warn!(error = message, "refused a list of alerts");
+            tracing::warn!(error = message, "refused a long list");
             return Err(ApiError::Sentence(StatusCode::SERVICE_UNAVAILABLE, message));
         };
         let parts = parts.inspect(move |_| {
-            let _held = &permit;
+            let _held = (&permit, &reservation);
         });
         Ok((JSON_HEADERS, stream_parts(Box::new(parts))).into_response())
     }

@@ -13,6 +13,7 @@ use alertmanager_state::{AlertFingerprint, LogKey};
 use axum::extract::{Query, State};
 use axum::response::Response;
 use serde_json::{Value, json};
+use storage::ReaderClass;
 
 use super::error::ApiError;
 use super::listing::{AlertLimit, ListWriter};
@@ -37,9 +38,10 @@ pub(super) async fn show(
     let limit = AlertLimit::read(&parameters)?;
     let report = Arc::clone(&api.failures.borrow());
     api.list(move |api| {
+        let reservation = api.reserve_for_alerts(ReaderClass::Dashboard, 0)?;
         let (snapshot, silences) = api.snapshot();
         let plan = snapshot.look(&silences, &LastSteps::default(), plan);
-        api.respond_in_parts(|json| async move {
+        api.respond_in_parts(reservation, |json| async move {
             write_plan(json, &snapshot, &plan, &report, &caller, limit).await
         })
     })

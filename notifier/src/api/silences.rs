@@ -39,14 +39,23 @@ fn listed(api: &AlertmanagerApi, caller: Caller, parameters: &QueryParameters) -
             && flag(parameters, silence.draft.state(now).as_str())
             && has_matchers(&silence.draft, &filter)
     };
-    let mut found: Vec<&Arc<StoredSilence>> = state.silences().filter(is_wanted).collect();
+    let mut found: Vec<Arc<StoredSilence>> = state.silences().filter(is_wanted).cloned().collect();
     // Active silences that end soonest, pending ones that begin soonest, and those that expired last come first.
     found.sort_by_key(|silence| match silence.draft.state(now) {
         SilenceState::Active => (SilenceState::Active, silence.draft.ends_at.0),
         SilenceState::Pending => (SilenceState::Pending, silence.draft.starts_at.0),
         SilenceState::Expired => (SilenceState::Expired, -silence.draft.ends_at.0),
     });
-    Ok(respond_with(&found.into_iter().map(|silence| displayed(silence, now)).collect::<Vec<_>>()))
+    let reservation = api.memory.query(u64::MAX).reserve(size_of_val(found.as_slice()) as u64)?;
+    api.respond_in_parts(reservation, |mut json| async move {
+        json.raw("[");
+        for (position, silence) in found.iter().enumerate() {
+            json.begin_element(position).await;
+            json.serialize(&displayed(silence, now));
+        }
+        json.raw("]");
+        json.finish()
+    })
 }
 
 pub(super) async fn show(

@@ -21,12 +21,16 @@ const RECORDED_AT: &str = "2026-12-24T05:";
 const PRESENT: &str = "present";
 
 fn router() -> Router {
+    router_with(NotifierConfig::default())
+}
+
+fn router_with(settings: NotifierConfig) -> Router {
     let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
     let config = alertmanager::file::parse(CONFIG, sources).expect("a valid file");
     let setup = NotifierSetup::new(config, &[]).expect("valid templates");
     let context = service::ServiceContext::new("test");
     let store = Arc::new(MemoryStore::default());
-    NotifierRole::new(NotifierConfig::default(), &context, store, setup).http_routes().into_router()
+    NotifierRole::new(settings, &context, store, setup).http_routes().into_router()
 }
 
 async fn ask(router: &Router, case: &Value, ids: &[(String, String)]) -> (u16, String) {
@@ -214,4 +218,41 @@ async fn clients_that_do_not_read_hold_up_only_other_long_lists() {
     read_list(&router, "alerts?alert_limit=2").await;
     to_bytes(unread.remove(0).into_body(), usize::MAX).await.expect("a body");
     assert_eq!(open().await.status(), 200);
+}
+
+#[tokio::test]
+async fn short_memory_refuses_lists_and_then_new_alerts_but_known_ones_still_resolve() {
+    let account = storage::MemoryAccount::new(50_000, || 0);
+    let router =
+        router_with(NotifierConfig { memory: Some(Arc::clone(&account)), ..NotifierConfig::default() });
+    let post = async |alerts: Value| {
+        ask(&router, &json!({ "path": "/api/v2/alerts", "body": alerts.to_string() }), &[]).await.0
+    };
+    let other_work = account.reserve_with_priority(40_000);
+    assert_eq!(post(json!([{ "labels": { "alertname": "known" } }])).await, 200);
+    for path in ["/api/v2/alerts", "/api/v2/alerts/groups", "/api/v2/alerts/plan"] {
+        assert_eq!(ask(&router, &json!({ "path": path }), &[]).await.0, 503, "{path}");
+    }
+    let more_work = account.reserve_with_priority(3000);
+    let resolved = json!({ "labels": { "alertname": "known" }, "endsAt": "2000-01-01T00:00:00Z" });
+    assert_eq!(post(json!([resolved, { "labels": { "alertname": "new" } }])).await, 503);
+    drop((other_work, more_work));
+    assert_eq!(read_list(&router, "alerts").await, json!([]));
+}
+
+#[tokio::test]
+async fn a_long_list_of_silences_is_complete() {
+    let router = router();
+    let silence = json!({
+        "matchers": [{ "name": "alertname", "value": "a", "isRegex": false }],
+        "startsAt": "2000-01-01T00:00:00Z",
+        "endsAt": "2100-01-01T00:00:00Z",
+        "createdBy": "me",
+        "comment": "<".repeat(10_000),
+    });
+    let post = json!({ "path": "/api/v2/silences", "body": silence.to_string() });
+    for _ in 0..10 {
+        assert_eq!(ask(&router, &post, &[]).await.0, 200);
+    }
+    assert_eq!(read_list(&router, "silences").await.as_array().map(Vec::len), Some(10));
 }

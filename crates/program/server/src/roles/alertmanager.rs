@@ -40,6 +40,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         external_url: external_url(&settings.external_url, &builder.process.http_address),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         tenants: builder.process.admission.tenants(),
+        memory: Some(Arc::clone(&builder.process.memory)),
     };
     let store = ClusterStore::new(
         session,
