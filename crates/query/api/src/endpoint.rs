@@ -61,7 +61,7 @@ impl ApiResponse {
         Self::in_parts(weight, move |json| Box::pin(async move { write(json) }))
     }
 
-    /// Creates a response whose `data` may be too large to hold as text. `write` awaits only [`JsonWriter::long_array`].
+    /// Creates a response whose `data` may be too large to hold as text. `write` awaits only its [`JsonWriter`].
     pub(crate) fn in_parts(
         weight: usize,
         write: impl FnOnce(&mut JsonWriter) -> BoxFuture<'_, ()> + Send + 'static,

@@ -15,10 +15,12 @@ mod text;
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use model::{IntervalAggregate, Matcher, SampleValue, Samples, TimeRange};
+use response_body::{PartSender, ResponseBody, compress_parts, stream_parts};
 use route_table::{Handlers, get};
 use storage::{Queryable, ResolutionRange, SelectRequest, SeriesSet, WantedSamples};
 
@@ -63,7 +65,7 @@ async fn respond(
     request: Request,
     format: FederateFormat,
     takes_gzip: bool,
-) -> Result<Vec<u8>, ApiError> {
+) -> Result<Body, ApiError> {
     let params = Params::read(request).await?;
     let selectors = api.series_selectors(&params, ApiError::BadData).await?;
     api.queries.note_usage(&params.caller, "federation", &selectors);
@@ -84,10 +86,17 @@ async fn respond(
     let mut reserved = memory.empty();
     let written = tokio::task::spawn_blocking(move || {
         let newest = newest(&sets, range)?;
-        let bytes = newest.iter().map(|series| label_bytes(series, format.wire)).sum::<usize>();
-        reserved.grow(bytes as u64).map_err(storage::StorageError::from)?;
-        let body = write(newest, format);
-        Ok::<_, ApiError>(if takes_gzip { compress(&body) } else { body })
+        reserved.grow(estimate_bytes(&newest, format.wire) as u64).map_err(storage::StorageError::from)?;
+        let body = ResponseBody::begin(|sender| async move {
+            let _held = reserved;
+            write(newest, format, sender).await
+        });
+        Ok::<_, ApiError>(match body {
+            ResponseBody::Whole(body) if takes_gzip => Body::from(compress(&body)),
+            ResponseBody::Whole(body) => Body::from(body),
+            ResponseBody::Parts(parts) if takes_gzip => stream_parts(compress_parts(parts)),
+            ResponseBody::Parts(parts) => stream_parts(parts),
+        })
     });
     written.await.map_err(|error| ApiError::Internal(format!("the answer could not be written: {error}")))?
 }
@@ -123,8 +132,19 @@ fn newest(sets: &[SeriesSet], range: TimeRange) -> Result<Vec<Newest>, ApiError>
     Ok(newest)
 }
 
-/// Returns the memory that the labels of a series take while the response is written: two working copies, and one for each
-/// line.
+/// Returns the memory that a response holds until it is read: all samples, and the text of the largest.
+fn estimate_bytes(newest: &[Newest], wire: Wire) -> usize {
+    let mut bytes = size_of_val(newest);
+    for series in newest {
+        bytes += series.labels.as_bytes().len();
+        if let SampleValue::Histogram(histogram) = &series.value {
+            bytes += histogram.size_bytes();
+        }
+    }
+    bytes + newest.iter().map(|series| label_bytes(series, wire)).max().unwrap_or(0)
+}
+
+/// Returns the memory that the labels of a series take while it is written: two working copies, and one for each line.
 fn label_bytes(series: &Newest, wire: Wire) -> usize {
     let lines = match &series.value {
         SampleValue::Histogram(histogram) if wire == Wire::Text && histogram.uses_custom_buckets() => {
@@ -136,24 +156,48 @@ fn label_bytes(series: &Newest, wire: Wire) -> usize {
     (2 + lines) * series.labels.as_bytes().len()
 }
 
-/// Writes samples in the order of their names.
-fn write(newest: Vec<Newest>, format: FederateFormat) -> Vec<u8> {
+/// Writes samples in the order of their names, and returns the last part.
+async fn write(newest: Vec<Newest>, format: FederateFormat, sender: PartSender) -> Vec<u8> {
     let newest = families::in_order(newest);
     let families = families::group(&newest);
-    match format.wire {
-        Wire::Text => text::write(&families, format.escaping).into_bytes(),
+    let pieces = match format.wire {
+        Wire::Text => text::write(&families, format.escaping),
         Wire::Protobuf => protobuf::write(&families, format.escaping),
         Wire::ProtobufText => protobuf_text::write(&families, format.escaping, Layout::Lines),
         Wire::ProtobufCompactText => protobuf_text::write(&families, format.escaping, Layout::Compact),
+    };
+    let mut bytes = Vec::new();
+    for piece in pieces {
+        bytes.extend(piece);
+        sender.send_if_full(&mut bytes).await;
     }
+    bytes
 }
 
 #[cfg(test)]
 mod tests {
     use model::histogram::CUSTOM_BUCKETS_SCHEMA;
     use model::{FloatHistogram, LabelSet, TimestampMs};
+    use prost::Message as _;
 
     use super::*;
+
+    #[test]
+    fn one_large_family_is_written_in_parts_as_one_message() {
+        let long = "x".repeat(4000);
+        let newest = (0..100).map(|number| Newest {
+            labels: LabelSet::from_pairs([("__name__", "a"), ("long", &format!("{long}{number}"))]),
+            time_ms: TimestampMs(7),
+            value: SampleValue::Float(1.0),
+        });
+        let format = FederateFormat { wire: Wire::Protobuf, escaping: config::EscapingScheme::AllowUtf8 };
+        let body = ResponseBody::begin(|sender| write(newest.collect(), format, sender));
+        let ResponseBody::Parts(parts) = body else { panic!("it is whole") };
+        let bytes: Vec<u8> = parts.flat_map(|part| part.expect("a part")).collect();
+        let family = protobuf::MetricFamily::decode_length_delimited(bytes.as_slice()).expect("a message");
+        assert_eq!(family.metric.len(), 100);
+        assert!(family.encode_length_delimited_to_vec() == bytes, "it has other bytes than a whole message");
+    }
 
     #[test]
     fn labels_are_charged_for_each_line_of_a_classic_histogram() {
@@ -170,8 +214,8 @@ mod tests {
         };
         assert_eq!(label_bytes(&series, Wire::Protobuf), 3 * series.labels.as_bytes().len());
         let charged = label_bytes(&series, Wire::Text);
-        let format = FederateFormat { wire: Wire::Text, escaping: config::EscapingScheme::AllowUtf8 };
-        let written = write(vec![series], format).len();
+        let written =
+            text::write(&families::group(&[series]), config::EscapingScheme::AllowUtf8).flatten().count();
         assert!((23 * long.len()..=charged).contains(&written), "{written} written, {charged} charged");
     }
 }

@@ -42,7 +42,7 @@ impl JsonWriter {
     }
 
     /// Sends what is written if it fills a part of the response.
-    async fn send_if_full(&mut self) {
+    pub(crate) async fn send_if_full(&mut self) {
         if let Some(sender) = &self.sender {
             sender.send_if_full(&mut self.bytes).await;
         }
@@ -58,6 +58,19 @@ impl JsonWriter {
         let mut serializer =
             serde_json::Serializer::with_formatter(&mut self.bytes, formatter::PrometheusFormatter);
         value.serialize(&mut serializer).expect("all keys are texts, and writing to memory cannot fail");
+    }
+
+    /// Writes an object with at least one member, and leaves it open for more.
+    pub(crate) fn begin_object(&mut self, first: &impl Serialize) {
+        self.serialize(first);
+        assert_eq!(self.bytes.pop(), Some(b'}'), "the caller passes an object");
+    }
+
+    /// Ends an open object with the members of another, which has at least one.
+    pub(crate) fn end_object(&mut self, rest: &impl Serialize) {
+        let start = self.bytes.len();
+        self.serialize(rest);
+        self.bytes[start] = b',';
     }
 
     /// Writes text that is JSON already.

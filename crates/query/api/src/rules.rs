@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use model::{Matcher, TimestampMs};
 use serde::Serialize;
+use storage::{MemoryReservation, StorageError};
 
 use crate::ApiError;
 use crate::as_json;
@@ -16,8 +17,8 @@ use crate::params::{Params, parse_bool};
 use crate::query::clusters;
 use crate::query_api::QueryApi;
 use crate::sources::{
-    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, OmittedAlerts, Rule,
-    RuleGroup, RuleGroups, RuleKind, own_rules,
+    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, Rule, RuleGroup,
+    RuleGroups, RuleKind, own_rules,
 };
 
 /// Which rules are asked for; an empty list leaves nothing out.
@@ -60,10 +61,23 @@ pub(crate) async fn rules(api: Arc<QueryApi>, params: Params) -> Result<ApiRespo
     let next = groups.get(limit).map(RuleGroup::token);
     groups.truncate(limit);
     let weight = groups.iter().map(|group| 8 + group.rules.iter().map(Rule::weight).sum::<usize>()).sum();
-    let response = ApiResponse::new(weight, move |json| {
-        let groups = groups.iter().map(GroupJson::new).collect();
-        let alarms = alarms.iter().map(GroupJson::new).collect();
-        json.serialize(&GroupsPageJson { groups, alarms, group_next_token: next });
+    let reservation = reserve_alerts(&api, &params, &groups)?;
+    let response = ApiResponse::in_parts(weight, move |json| {
+        Box::pin(async move {
+            json.raw("{\"groups\":");
+            write_groups(json, &groups).await;
+            // Not among `groups`, where clients expect only what was configured, each rule with an expression.
+            if !alarms.is_empty() {
+                json.key(1, "alarms");
+                write_groups(json, &alarms).await;
+            }
+            if let Some(token) = next {
+                json.key(1, "groupNextToken");
+                json.text(&token);
+            }
+            json.raw("}");
+            drop(reservation);
+        })
     });
     Ok(response.with_notices(warnings, Vec::new()))
 }
@@ -145,6 +159,7 @@ impl Wanted {
 pub(crate) async fn alerts(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let found = own_rules(&*api.rules, &params.caller, AlertList::Listed, &clusters(&params)).await?;
     let RuleGroups { groups, warnings, .. } = found;
+    let reservation = reserve_alerts(&api, &params, &groups)?;
     let alerts = groups.into_iter().flat_map(|group| group.rules).filter_map(|rule| match rule.kind {
         RuleKind::Alerting { alerts, .. } => alerts,
         RuleKind::Recording => None,
@@ -155,6 +170,7 @@ pub(crate) async fn alerts(api: Arc<QueryApi>, params: Params) -> Result<ApiResp
             json.raw("{\"alerts\":");
             json.long_array(&alerts, JsonWriter::serialize).await;
             json.raw("}");
+            drop(reservation);
         })
     });
     Ok(response.with_notices(warnings, Vec::new()))
@@ -162,6 +178,24 @@ pub(crate) async fn alerts(api: Arc<QueryApi>, params: Params) -> Result<ApiResp
 
 /// How many elements of a response an alert counts for.
 const ALERT_WEIGHT: usize = 16;
+/// The memory of an alert without its texts, most of it for the map of its annotations.
+const ALERT_BYTES: usize = 700;
+
+/// Reserves the memory that the alerts of some groups hold until the client has read them.
+fn reserve_alerts(
+    api: &QueryApi,
+    params: &Params,
+    groups: &[RuleGroup],
+) -> Result<MemoryReservation, StorageError> {
+    let mut bytes = 0;
+    for alert in groups.iter().flat_map(|group| &group.rules).flat_map(Rule::listed_alerts) {
+        let text_bytes: usize = alert.annotations.iter().map(|(name, text)| name.len() + text.len()).sum();
+        bytes += ALERT_BYTES + alert.labels.as_bytes().len() + text_bytes;
+    }
+    let mut reservation = api.queries.memory_of(&params.caller).empty();
+    reservation.grow(bytes as u64)?;
+    Ok(reservation)
+}
 
 impl RuleGroup {
     /// Returns the pagination token that identifies this group.
@@ -171,32 +205,58 @@ impl RuleGroup {
 }
 
 impl Rule {
+    fn listed_alerts(&self) -> &[ActiveAlert] {
+        match &self.kind {
+            RuleKind::Alerting { alerts: Some(alerts), .. } => alerts,
+            _ => &[],
+        }
+    }
+
     fn weight(&self) -> usize {
-        let alerts = match &self.kind {
-            RuleKind::Alerting { alerts: Some(alerts), .. } => alerts.len(),
-            _ => 0,
-        };
-        16 + alerts * ALERT_WEIGHT
+        16 + self.listed_alerts().len() * ALERT_WEIGHT
     }
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct GroupsPageJson<'a> {
-    groups: Vec<GroupJson<'a>>,
-    /// Not among `groups`, where clients expect only what was configured, each rule with an expression.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    alarms: Vec<GroupJson<'a>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group_next_token: Option<String>,
+async fn write_groups(json: &mut JsonWriter, groups: &[RuleGroup]) {
+    json.raw("[");
+    for (at, group) in groups.iter().enumerate() {
+        json.comma(at);
+        json.raw("{\"name\":");
+        json.text(&group.name);
+        json.key(1, "file");
+        json.text(&group.file);
+        json.raw(",\"rules\":[");
+        for (at, rule) in group.rules.iter().enumerate() {
+            json.comma(at);
+            write_rule(json, rule).await;
+        }
+        json.raw("]");
+        json.end_object(&GroupJson::new(group));
+    }
+    json.raw("]");
 }
 
+async fn write_rule(json: &mut JsonWriter, rule: &Rule) {
+    json.begin_object(&RuleJson::new(rule));
+    if let RuleKind::Alerting { alerts, .. } = &rule.kind {
+        json.key(1, "alerts");
+        match alerts {
+            Some(alerts) => json.long_array(alerts, JsonWriter::serialize).await,
+            None => json.raw("null"),
+        }
+    }
+    if !as_json::is_default(&rule.omitted_alerts) {
+        json.key(1, "omittedAlerts");
+        json.serialize(&rule.omitted_alerts);
+    }
+    json.raw("}");
+    json.send_if_full().await;
+}
+
+/// The members of a group that follow its rules.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct GroupJson<'a> {
-    name: &'a str,
-    file: &'a str,
-    rules: Vec<RuleJson<'a>>,
     #[serde(serialize_with = "as_json::finite")]
     interval: f64,
     limit: u64,
@@ -225,9 +285,6 @@ struct TimeRangeJson {
 impl<'a> GroupJson<'a> {
     fn new(group: &'a RuleGroup) -> Self {
         Self {
-            name: &group.name,
-            file: &group.file,
-            rules: group.rules.iter().map(RuleJson::new).collect(),
             interval: group.interval_seconds,
             limit: group.limit,
             late_input: group.late_input.map(|range| TimeRangeJson { start: range.start, end: range.end }),
@@ -257,8 +314,6 @@ struct RuleJson<'a> {
     last_evaluation: TimestampMs,
     #[serde(flatten)]
     kind: &'a RuleKind,
-    #[serde(skip_serializing_if = "as_json::is_default")]
-    omitted_alerts: OmittedAlerts,
 }
 
 impl<'a> RuleJson<'a> {
@@ -274,7 +329,6 @@ impl<'a> RuleJson<'a> {
             evaluation_time: rule.evaluation_seconds,
             last_evaluation: rule.last_evaluation_ms,
             kind: &rule.kind,
-            omitted_alerts: rule.omitted_alerts,
         }
     }
 }

@@ -83,12 +83,10 @@ fn rules_and_alerts_have_the_keys_of_prometheus() {
         for_seconds: 60.0,
         keep_firing_for_seconds: f64::NAN,
         annotations: BTreeMap::new(),
-        alerts: Some(vec![alert]),
+        alerts: None,
     };
-    let expected = [
-        r#"{"type":"alerting","state":"firing","duration":60,"keepFiringFor":0,"annotations":{},"#,
-        r#""alerts":[{"labels":{"a":"b"},"annotations":{},"state":"firing","#,
-        r#""activeAt":"1970-01-01T00:00:01.5Z","value":"5e+00"}]}"#,
-    ];
-    assert_eq!(to_json(&kind), expected.concat());
+    let expected = r#"{"type":"alerting","state":"firing","duration":60,"keepFiringFor":0,"annotations":{}}"#;
+    assert_eq!(to_json(&kind), expected);
+    let expected = r#"{"labels":{"a":"b"},"annotations":{},"state":"firing","activeAt":"1970-01-01T00:00:01.5Z","value":"5e+00"}"#;
+    assert_eq!(to_json(&alert), expected);
 }

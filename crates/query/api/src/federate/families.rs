@@ -45,6 +45,9 @@ pub(super) struct FederatedFamily<'a> {
     pub(super) samples: &'a [Newest],
 }
 
+/// Consecutive pieces of a response, each of at most one sample. They are written as the iterator advances.
+pub(super) type Pieces<'a> = Box<dyn Iterator<Item = Vec<u8>> + Send + 'a>;
+
 /// Sorts samples so that families are whole; those without a name are left out.
 pub(super) fn in_order(mut newest: Vec<Newest>) -> Vec<Newest> {
     newest.retain(|sample| !sample.labels.metric_name().is_empty());

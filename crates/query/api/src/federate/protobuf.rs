@@ -7,7 +7,7 @@ use model::histogram::HistogramSpan;
 use model::{FloatHistogram, SampleValue};
 use prost::Message;
 
-use super::families::{FamilyKind, FederatedFamily, Newest, cumulative, labels};
+use super::families::{FamilyKind, FederatedFamily, Newest, Pieces, cumulative, labels};
 use crate::escape::escape;
 
 #[derive(Clone, PartialEq, Message)]
@@ -86,16 +86,23 @@ pub(super) struct BucketSpan {
     pub(super) length: u32,
 }
 
-pub(super) fn write(families: &[FederatedFamily<'_>], escaping: EscapingScheme) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for family in families {
-        message(family, escaping).encode_length_delimited(&mut bytes).expect("a vector takes everything");
-    }
-    bytes
+pub(super) fn write<'a>(families: &'a [FederatedFamily<'a>], escaping: EscapingScheme) -> Pieces<'a> {
+    Box::new(families.iter().flat_map(move |family| {
+        // Messages that follow each other are read as one. Its length comes first, so the metrics are made twice.
+        let metrics = family.samples.iter().map(move |sample| MetricFamily {
+            metric: vec![metric(sample, escaping)],
+            ..MetricFamily::default()
+        });
+        let header = header(family, escaping).encode_to_vec();
+        let length = header.len() + metrics.clone().map(|part| part.encoded_len()).sum::<usize>();
+        let mut delimiter = Vec::new();
+        prost::encode_length_delimiter(length, &mut delimiter).expect("a vector takes everything");
+        [delimiter, header].into_iter().chain(metrics.map(|part| part.encode_to_vec()))
+    }))
 }
 
-/// Creates the message of one family.
-pub(super) fn message(family: &FederatedFamily<'_>, escaping: EscapingScheme) -> MetricFamily {
+/// Creates the message of one family, without its metrics.
+pub(super) fn header(family: &FederatedFamily<'_>, escaping: EscapingScheme) -> MetricFamily {
     let metric_type = match family.kind {
         FamilyKind::Float => 3,
         FamilyKind::Classic | FamilyKind::Histogram => 4,
@@ -104,11 +111,11 @@ pub(super) fn message(family: &FederatedFamily<'_>, escaping: EscapingScheme) ->
     MetricFamily {
         name: escape(family.name, escaping).into_owned(),
         metric_type: Some(metric_type),
-        metric: family.samples.iter().map(|sample| metric(sample, escaping)).collect(),
+        metric: Vec::new(),
     }
 }
 
-fn metric(sample: &Newest, escaping: EscapingScheme) -> Metric {
+pub(super) fn metric(sample: &Newest, escaping: EscapingScheme) -> Metric {
     let pair = |(name, value): (std::borrow::Cow<'_, str>, &str)| LabelPair {
         name: Some(name.into_owned()),
         value: Some(value.to_owned()),
@@ -199,7 +206,7 @@ mod tests {
                 time_ms: TimestampMs(-7),
                 value: value.clone(),
             }]);
-            let bytes = write(&group(&newest), EscapingScheme::AllowUtf8);
+            let bytes: Vec<u8> = write(&group(&newest), EscapingScheme::AllowUtf8).flatten().collect();
             let mut parser = ExpositionParser::new(ExpositionFormat::Protobuf, HistogramForm::Native, &bytes);
             let sample = loop {
                 match parser.next_entry().expect("it is valid").expect("it has a sample") {

@@ -1,11 +1,12 @@
 //! Families as protobuf messages in their text form, for people: <https://protobuf.dev/reference/protobuf/textformat-spec>.
 
 use std::fmt::Write as _;
+use std::iter::once;
 
 use config::EscapingScheme;
 
-use super::families::FederatedFamily;
-use super::protobuf::{BucketSpan, Histogram, Metric, message};
+use super::families::{FederatedFamily, Pieces};
+use super::protobuf::{BucketSpan, Histogram, Metric, header, metric};
 
 /// Names of the types of metrics, by their numbers.
 const TYPES: [&str; 6] = ["COUNTER", "GAUGE", "SUMMARY", "UNTYPED", "HISTOGRAM", "GAUGE_HISTOGRAM"];
@@ -25,16 +26,23 @@ struct TextWriter {
     depth: usize,
 }
 
-pub(super) fn write(families: &[FederatedFamily<'_>], escaping: EscapingScheme, layout: Layout) -> Vec<u8> {
-    let mut out = TextWriter { text: String::new(), layout, depth: 0 };
-    for family in families {
-        let family = message(family, escaping);
-        out.string("name", &family.name);
-        out.field("type", family.metric_type.and_then(|code| TYPES.get(code as usize)).unwrap_or(&"UNTYPED"));
-        family.metric.iter().for_each(|metric| out.message("metric", |out| out.metric(metric)));
-        out.text.push('\n');
-    }
-    out.text.into_bytes()
+pub(super) fn write<'a>(
+    families: &'a [FederatedFamily<'a>],
+    escaping: EscapingScheme,
+    layout: Layout,
+) -> Pieces<'a> {
+    Box::new(families.iter().flat_map(move |family| {
+        let header = header(family, escaping);
+        let mut out = TextWriter { text: String::new(), layout, depth: 0 };
+        out.string("name", &header.name);
+        out.field("type", header.metric_type.and_then(|code| TYPES.get(code as usize)).unwrap_or(&"UNTYPED"));
+        let metrics = family.samples.iter().map(move |sample| {
+            let mut out = TextWriter { text: String::new(), layout, depth: 0 };
+            out.message("metric", |out| out.metric(&metric(sample, escaping)));
+            if layout == Layout::Compact { format!(" {}", out.text) } else { out.text }
+        });
+        once(out.text).chain(metrics).chain(once("\n".to_owned())).map(String::into_bytes)
+    }))
 }
 
 impl TextWriter {
@@ -161,7 +169,8 @@ mod tests {
         };
         let newest = in_order(vec![sample("up", 1.5), sample("down", f64::INFINITY)]);
         let written = |layout| {
-            String::from_utf8(write(&group(&newest), EscapingScheme::AllowUtf8, layout)).expect("text")
+            String::from_utf8(write(&group(&newest), EscapingScheme::AllowUtf8, layout).flatten().collect())
+                .expect("text")
         };
         let expected = "name:\"down\" type:UNTYPED metric:{label:{name:\"instance\" value:\"a\\\"b\"} untyped:{value:inf} timestamp_ms:7}\n\
                         name:\"up\" type:UNTYPED metric:{label:{name:\"instance\" value:\"a\\\"b\"} untyped:{value:1.5} timestamp_ms:7}\n";

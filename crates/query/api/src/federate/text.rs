@@ -1,44 +1,49 @@
 //! Families as classic text. Native histograms with exponential buckets are left out: the text cannot express them.
 
+use std::iter::once;
+
 use config::EscapingScheme;
 use model::labels::METRIC_NAME;
 use model::{MetricType, SampleValue};
 
-use super::families::{FamilyKind, FederatedFamily, cumulative, labels};
+use super::families::{FamilyKind, FederatedFamily, Newest, Pieces, cumulative, labels};
 use crate::escape::escape;
 
-pub(super) fn write(families: &[FederatedFamily<'_>], escaping: EscapingScheme) -> String {
+pub(super) fn write<'a>(families: &'a [FederatedFamily<'a>], escaping: EscapingScheme) -> Pieces<'a> {
+    let classic =
+        families.iter().filter(|family| matches!(family.kind, FamilyKind::Float | FamilyKind::Classic));
+    Box::new(classic.flat_map(move |family| {
+        let metric_type =
+            if family.kind == FamilyKind::Float { MetricType::Unknown } else { MetricType::Histogram };
+        let name = escape(family.name, escaping);
+        let mut header = String::new();
+        scrape::write::type_line(&mut header, &name, metric_type);
+        let samples = family.samples.iter().map(move |sample| write_sample(&name, sample, escaping));
+        once(header).chain(samples).map(String::into_bytes)
+    }))
+}
+
+fn write_sample(name: &str, sample: &Newest, escaping: EscapingScheme) -> String {
     let mut text = String::new();
-    for family in families {
-        let metric_type = match family.kind {
-            FamilyKind::Float => MetricType::Unknown,
-            FamilyKind::Classic => MetricType::Histogram,
-            FamilyKind::Histogram | FamilyKind::GaugeHistogram => continue,
-        };
-        let name = &*escape(family.name, escaping);
-        scrape::write::type_line(&mut text, name, metric_type);
-        for sample in family.samples {
-            let labels = labels(sample, escaping);
-            let mut line = |suffix: &str, bound: Option<f64>, value: f64| {
-                let name = format!("{name}{suffix}");
-                let bound = bound.map(model::float::format_general);
-                let named = std::iter::once((METRIC_NAME, &*name));
-                let bound = bound.as_deref().map(|bound| ("le", bound));
-                let others = labels.iter().map(|(name, value)| (&**name, *value));
-                let all = named.chain(others).chain(bound);
-                scrape::write::sample_line(&mut text, all, value, Some(sample.time_ms));
-            };
-            match &sample.value {
-                SampleValue::Float(value) => line("", None, *value),
-                SampleValue::Histogram(histogram) => {
-                    for (bound, count) in cumulative(histogram) {
-                        line("_bucket", Some(bound), count);
-                    }
-                    line("_bucket", Some(f64::INFINITY), histogram.count);
-                    line("_sum", None, histogram.sum);
-                    line("_count", None, histogram.count);
-                }
+    let labels = labels(sample, escaping);
+    let mut line = |suffix: &str, bound: Option<f64>, value: f64| {
+        let name = format!("{name}{suffix}");
+        let bound = bound.map(model::float::format_general);
+        let named = once((METRIC_NAME, &*name));
+        let bound = bound.as_deref().map(|bound| ("le", bound));
+        let others = labels.iter().map(|(name, value)| (&**name, *value));
+        let all = named.chain(others).chain(bound);
+        scrape::write::sample_line(&mut text, all, value, Some(sample.time_ms));
+    };
+    match &sample.value {
+        SampleValue::Float(value) => line("", None, *value),
+        SampleValue::Histogram(histogram) => {
+            for (bound, count) in cumulative(histogram) {
+                line("_bucket", Some(bound), count);
             }
+            line("_bucket", Some(f64::INFINITY), histogram.count);
+            line("_sum", None, histogram.sum);
+            line("_count", None, histogram.count);
         }
     }
     text
@@ -51,7 +56,7 @@ mod tests {
     use model::histogram::{CUSTOM_BUCKETS_SCHEMA, HistogramSpan};
     use model::{FloatHistogram, LabelSet, TimestampMs};
 
-    use super::super::families::{Newest, group, in_order};
+    use super::super::families::{group, in_order};
     use super::*;
 
     fn series(pairs: &[(&str, &str)], value: SampleValue) -> Newest {
@@ -59,7 +64,8 @@ mod tests {
     }
 
     fn check(newest: Vec<Newest>, escaping: EscapingScheme, expected: &str) {
-        assert_eq!(write(&group(&in_order(newest)), escaping), expected);
+        let bytes = write(&group(&in_order(newest)), escaping).flatten().collect();
+        assert_eq!(String::from_utf8(bytes).expect("text"), expected);
     }
 
     #[test]

@@ -30,7 +30,8 @@ pub enum RuleKind {
         keep_firing_for_seconds: f64,
         /// Annotation templates for the alerts, not expanded.
         annotations: BTreeMap<String, String>,
-        /// The pending and firing alerts; `None` if they were not requested.
+        /// The pending and firing alerts; `None` if they were not requested. A response writes them in parts, after the other members.
+        #[serde(skip)]
         alerts: Option<Vec<ActiveAlert>>,
     },
 }
