@@ -76,6 +76,8 @@ pub struct MemoryUsage {
     pub reserved_bytes: u64,
     /// What they have reserved, and all other memory.
     pub used_bytes: u64,
+    /// The sum of what queries and requests have asked for so far.
+    pub requested_bytes: u64,
     /// How many reservations were refused so far.
     pub refusals: u64,
     /// How many bytes caches have given up so far.
@@ -115,6 +117,8 @@ pub struct MemoryAccount {
     other_bytes: AtomicU64,
     /// The sum of the reservations since that measurement, released ones included.
     unmeasured_bytes: AtomicU64,
+    /// The same sum for the time before that measurement.
+    requested_bytes: AtomicU64,
     refusals: AtomicU64,
     /// In the order in which they give way. Locked while they do.
     caches: Mutex<Vec<Weak<dyn MemoryCache>>>,
@@ -132,6 +136,7 @@ impl MemoryAccount {
             allocator: Mutex::new(Box::new(allocator)),
             reserved_bytes: AtomicU64::new(0),
             unmeasured_bytes: AtomicU64::new(0),
+            requested_bytes: AtomicU64::new(0),
             refusals: AtomicU64::new(0),
             caches: Mutex::default(),
             evicted_bytes: AtomicU64::new(0),
@@ -147,6 +152,7 @@ impl MemoryAccount {
             allocated_bytes,
             reserved_bytes: self.reserved_bytes.load(Ordering::Relaxed),
             used_bytes: self.used_bytes(),
+            requested_bytes: self.requested_bytes.load(Ordering::Relaxed),
             refusals: self.refusals.load(Ordering::Relaxed),
             evicted_bytes: self.evicted_bytes.load(Ordering::Relaxed),
         }
@@ -256,7 +262,7 @@ impl MemoryAccount {
         let other_bytes = self.other_bytes.load(Ordering::Relaxed);
         let other_bytes = other_bytes.clamp(allocated_bytes.saturating_sub(reserved_bytes), allocated_bytes);
         self.other_bytes.store(other_bytes, Ordering::Relaxed);
-        self.unmeasured_bytes.store(0, Ordering::Relaxed);
+        self.requested_bytes.fetch_add(self.unmeasured_bytes.swap(0, Ordering::Relaxed), Ordering::Relaxed);
         drop(allocator);
         if self.used_bytes() < self.share_bytes(RECOVERED_PERCENT)
             && self.is_short.swap(false, Ordering::Relaxed)

@@ -105,6 +105,11 @@ impl Collector for AccountMetrics {
         }
         for (name, help, count) in [
             (
+                "norn_memory_requested_bytes",
+                "Bytes that queries and requests have asked to reserve",
+                usage.requested_bytes,
+            ),
+            (
                 "norn_memory_refusals",
                 "Reservations that were refused because this process was near its memory limit",
                 usage.refusals,
