@@ -97,6 +97,7 @@ def run_accident(accident: Accident, step: Callable[[Accident], None], thread_co
     for thread in threads:
         thread.join()
     accident.cluster.exposed = b""
+    accident.cluster.set_discovered([])
 
 
 def run_schedule(cluster: Cluster, bystander: Bystander, choices: random.Random, options: argparse.Namespace) -> str:
@@ -105,6 +106,8 @@ def run_schedule(cluster: Cluster, bystander: Bystander, choices: random.Random,
     bystander.start()
     accidents = []
     chosen = choices.sample(ACCIDENTS, options.accidents)
+    if options.only:
+        chosen = [one for name in options.only for one in ACCIDENTS if one[0].__name__ == name]
     if chosen[0][0] is read_everything:
         # There is nothing to read yet.
         chosen.reverse()
@@ -158,6 +161,7 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--seeds", type=int, default=1, help="how many seeds run, one after the other")
     parser.add_argument("--accidents", type=int, default=3, help="how many accidents a seed has")
+    parser.add_argument("--only", nargs="+", choices=[step.__name__ for step, _ in ACCIDENTS], help="these accidents instead")
     parser.add_argument("--memory", type=int, default=512, help="the limit of each process, MiB")
     parser.add_argument("--block-duration", default=BLOCK_DURATION, help="short by default, so that blocks are built and read")
     parser.add_argument("--wait-for-blocks", action=argparse.BooleanOptionalAction, default=True, help="before the read-back")

@@ -16,9 +16,12 @@ PODS = [f"old-{number}" for number in range(12)]
 PAUSE_SECONDS = 0.25
 TIMEOUT_SECONDS = 20
 STORM_RULE = {"alert": "Storm", "expr": "storm > 0", "annotations": {"description": "{{ $labels.id }} has {{ $value }}."}}
+# Without `job`, their results do not count as samples of the accident.
+WIDE_RULES = [{"record": f"wide:copy{number}", "expr": "sum without (job) (wide)"} for number in range(7)]
 RULE_GROUPS = [
     {"name": "shop", "interval": "2s", "rules": [{"alert": "Broken", "expr": "broken == 1"}]},
     {"name": "storm", "interval": "10s", "rules": [STORM_RULE]},
+    {"name": "wide", "interval": "10s", "rules": WIDE_RULES},
 ]
 
 
@@ -113,7 +116,7 @@ class Bystander:
                     self.cluster.failures.append(f"count(orders) is {values}")
 
     def break_old_pod(self) -> str:
-        pod = PODS[len(self.broken)]
+        pod = PODS[len(self.broken) % len(PODS)]
         self.broken.add(pod)
         return pod
 

@@ -25,6 +25,7 @@ WATCH_SECONDS = 0.05
 FIRST_PORT = 19000
 BUCKET_PORT = 19100
 HOOK_PORT = 19102
+ENVIRONMENT = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true"}
 
 
 class BrokenPromise(Exception):
@@ -50,6 +51,8 @@ class Cluster:
         self.groups: set[Path] = set()
         # The page of the one scraped target.
         self.exposed = b""
+        self.set_discovered([])
+        self.environment = dict(ENVIRONMENT)
         self.lock = threading.Lock()
         self.bucket = self.start_bucket()
         threading.Thread(target=self.watch, daemon=True).start()
@@ -59,6 +62,11 @@ class Cluster:
 
     def url(self, name: str) -> str:
         return f"http://{self.address(name, 1)}"
+
+    def set_discovered(self, groups: list[object]) -> None:
+        """Replaces the targets of the job `discovered`."""
+        (self.directory / "targets.new").write_text(json.dumps(groups))
+        (self.directory / "targets.new").replace(self.directory / "targets.json")
 
     def start_bucket(self) -> subprocess.Popen[bytes]:
         (self.directory / "bucket/norn").mkdir(parents=True)
@@ -81,7 +89,9 @@ class Cluster:
         if name == "alertmanager":
             norn["alertmanager"] = {"config_file": "routing.yml"}
         job = {"job_name": "leaky", "scrape_interval": "2s", "static_configs": [{"targets": [hook]}]}
-        config = {"norn": norn, "rule_files": ["rules.yml"], "scrape_configs": [job]}
+        files = {"files": ["targets.json"], "refresh_interval": "2s"}
+        discovered = {"job_name": "discovered", "scrape_interval": "1h", "file_sd_configs": [files]}
+        config = {"norn": norn, "rule_files": ["rules.yml"], "scrape_configs": [job, discovered]}
         (self.directory / f"{name}.yml").write_text(json.dumps(config))
 
     def limit_command(self, name: str, limit_mib: int) -> list[str]:
@@ -101,9 +111,8 @@ class Cluster:
     def start(self, name: str) -> None:
         self.configure(name)
         command = [*self.limit_command(name, self.limit_mib), str(self.norn), name.split("-")[0], f"--config.file={name}.yml"]
-        environment = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true"}
         with self.lock, (self.directory / f"{name}.log").open("a") as log:
-            child = subprocess.Popen(command, cwd=self.directory, env=environment, stdout=log, stderr=log)
+            child = subprocess.Popen(command, cwd=self.directory, env=self.environment, stdout=log, stderr=log)
             self.running[name] = Process(child, self.limit_mib)
 
     def start_all(self) -> None:
