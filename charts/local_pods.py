@@ -137,6 +137,15 @@ class LocalPods:
         having = ((pod, one) for pod, one in self.containers if any(own["name"] == port["targetPort"] for own in one["ports"]))
         return self.url(*next(having), port["targetPort"])
 
+    def run_job(self, name: str) -> str:
+        """Runs the pod of a Job, and returns why it failed; empty if it passed."""
+        spec = self.release.pod(name)
+        [container] = spec["containers"]
+        pod = next(iter(self.pods))
+        root = self.folder / name
+        self.mount(pod, spec, container, root)
+        return self.run([self.local(arg, pod, root) for arg in container["args"]])
+
     def helm_test(self) -> str:
         """Runs the test pod, and returns why it failed; empty if it passed."""
         spec = self.release.pod("norn-test")

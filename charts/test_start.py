@@ -17,7 +17,7 @@ from rendering import CHART, SPOKE, Release, Tree, merged, preset, read
 
 # No process reads them. test.py holds their objects against Kubernetes's schemas.
 FOR_KUBERNETES = re.compile(
-    r"(image|imagePullSecrets|nameOverride|fullnameOverride|storageClass|doctor|jobs|serviceAccount|secretNamespaces"
+    r"(image|imagePullSecrets|nameOverride|fullnameOverride|storageClass|doctor|jobs\.pod\w+|serviceAccount|secretNamespaces"
     r"|ephemeralClaims|ingress|route|networkPolicy|metaMonitoring|extraObjects|otherClusters\.service|service\.(?!port)\w+"
     r"|\w+\.(replicas|resources|persistentVolume|storageClass|scratchSize|zoneSpread|minZones|onePerNode))\b"
 )
@@ -74,6 +74,7 @@ CLUSTER: Tree = {
     "adminApi": {"enabled": True, "webConfigSecret": "web"},
     "service": {"port": 9100},
     "ruleFiles": {"a.yml": RULES},
+    "jobs": {"command": ["backfill", "/etc/norn/rules/a.yml", "--start=10m", "--config.file=/etc/norn/config/norn.yml"]},
     "extraVolumes": [{"name": "own-rules", "configMap": {"name": "own-rules"}}],
     "extraVolumeMounts": [{"name": "own-rules", "mountPath": "/etc/norn/own-rules"}],
     "prometheusConfig": {"rule_files": ["/etc/norn/own-rules/*"]},
@@ -155,6 +156,7 @@ class Start(unittest.TestCase):
                 self.assertLess(time.monotonic(), deadline, "the log is not shipped")
                 self.assertEqual(cluster.helm_test(), "")
                 time.sleep(0.2)
+        self.assertEqual(cluster.run_job("norn-command"), "")
         cluster.stop()
 
         history = self.start("history", READ_ONLY)

@@ -23,6 +23,10 @@ def immutable(release: Release) -> Tree:
     return fields
 
 
+def list_memory(release: Release, kind: str) -> Tree:
+    return {one["name"]: one["resources"][kind]["memory"] for one in release.pod("norn-ingester")["containers"]}
+
+
 class Upgrade(unittest.TestCase):
     def setUp(self) -> None:
         directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
@@ -82,13 +86,29 @@ class Upgrade(unittest.TestCase):
             ({"cpu": "100m", "memory": "384Mi"}, {"cpu": "100m", "memory": "384Mi"}),
             ({"cpu": 0.1, "memory": "520M"}, {"cpu": 0.1, "memory": "520M"}),
             ({"cpu": 1, "memory": 400_000_000}, {"cpu": "150m", "memory": 400_000_000}),
-            ({"memory": "0.75Gi"}, {"cpu": "150m", "memory": "512Mi"}),
+            ({"memory": "0.75Gi"}, {"cpu": "150m", "memory": "0.75Gi"}),
         ]
         for limits, requests in cases:
             pod = Release(BUCKET, {"scraper": {"resources": {"limits": limits}}}).pod("norn-ingester")
             scraper = next(one for one in pod["containers"] if one["name"] == "scraper")
             self.assertEqual(scraper["resources"]["requests"], requests)
             self.assertEqual(scraper["resizePolicy"], [{"resourceName": "memory", "restartPolicy": "RestartContainer"}])
+
+    def test_a_new_installation_requests_its_limits(self) -> None:
+        for release in (Release(BUCKET), Release(BUCKET, preset("large"))):
+            self.assertEqual(list_memory(release, "requests"), list_memory(release, "limits"))
+            self.assertNotIn("memory", release.notes)
+
+    def test_installed_pods_request_more_memory_only_by_their_values_and_with_a_warning(self) -> None:
+        before = Release(BUCKET, chart=self.old)
+        after = self.upgrade(self.upgrade(before, BUCKET), BUCKET)
+        self.assertEqual(list_memory(after, "requests")["ingester"], "2Gi")
+        self.assertIn("--set ingester.resources.requests.memory=4Gi", after.notes)
+        self.assertNotIn("Pending", after.notes)
+        for kind, memory in (("requests", "4Gi"), ("limits", "6Gi")):
+            raised = self.upgrade(after, BUCKET, {"ingester": {"resources": {kind: {"memory": memory}}}})
+            self.assertEqual(list_memory(raised, "requests"), list_memory(after, "requests") | {"ingester": memory})
+            self.assertIn("more memory: ingester (2Gi before). A pod stays Pending", raised.notes)
 
     def test_only_the_large_values_let_pushes_wait(self) -> None:
         flag = "--enable-feature=join-pushes"

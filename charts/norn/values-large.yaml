@@ -7,32 +7,32 @@ ingester:
   zoneSpread: DoNotSchedule
   persistentVolume: {size: 200Gi}
   resources:
-    requests: {cpu: "2", memory: 12Gi}
+    requests: {cpu: "2"}
     limits: {memory: 16Gi}
 querier:
   replicas: 4
   resources:
-    requests: {cpu: "1", memory: 4Gi}
+    requests: {cpu: "1"}
     limits: {memory: 8Gi}
 gateway:
   replicas: 3
   cacheSize: 100Gi
   resources:
-    requests: {cpu: 500m, memory: 4Gi}
+    requests: {cpu: 500m}
     limits: {memory: 8Gi}
 scraper:
   replicas: 6
   resources:
-    requests: {cpu: 500m, memory: 2Gi}
+    requests: {cpu: 500m}
     limits: {memory: 4Gi}
 compactor:
   replicas: 2
   scratchSize: 10Gi
   resources:
-    requests: {cpu: 500m, memory: 4Gi}
+    requests: {cpu: 500m}
     limits: {memory: 8Gi}
 ruler:
   replicas: 2
   resources:
-    requests: {cpu: 250m, memory: 1Gi}
+    requests: {cpu: 250m}
     limits: {memory: 2Gi}

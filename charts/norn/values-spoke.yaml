@@ -2,5 +2,5 @@
 mode: spoke
 standalone:
   resources:
-    requests: {cpu: 100m, memory: 256Mi}
+    requests: {cpu: 100m}
     limits: {memory: 1Gi}

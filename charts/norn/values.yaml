@@ -74,6 +74,8 @@ doctor:
 jobs:
   podLabels: {}
   podAnnotations: {}
+  # -- Arguments of norn for the Job in templates/command.yaml. Set them only for helm template: docs/kubernetes/operate.md#run-a-command
+  command: []
 
 # The account of the pods that touch the bucket; eks.amazonaws.com/role-arn among its annotations names their role.
 serviceAccount:
@@ -175,7 +177,8 @@ extraVolumes: []
 extraVolumeMounts: []
 
 # Each role takes, wherever it runs:
-#   resources, extraEnv, extraVolumes, extraVolumeMounts, extraContainers (sidecars), initContainers
+#   resources                       requests.memory is limits.memory unless you set it: docs/kubernetes.md#sizes
+#   extraEnv, extraVolumes, extraVolumeMounts, extraContainers (sidecars), initContainers
 #   extraArgs                       flags without dashes, as a map, with null for one that takes no value; they replace the chart's own
 # and for its pods, where without separateRoles only the ingester's count:
 #   replicas, podAnnotations, podLabels, nodeSelector, tolerations, affinity, priorityClassName
@@ -210,12 +213,12 @@ ingester:
   # -- With DoNotSchedule: pods wait rather than share a node
   onePerNode: false
   resources:
-    requests: {cpu: 500m, memory: 2Gi}
+    requests: {cpu: 500m}
     limits: {memory: 4Gi}
 querier:
   replicas: 2
   resources:
-    requests: {cpu: 100m, memory: 512Mi}
+    requests: {cpu: 100m}
     limits: {memory: 2Gi}
 gateway:
   replicas: 2
@@ -224,12 +227,12 @@ gateway:
   # -- With separateRoles or ephemeralClaims [default: the cluster's default class]
   storageClass: ""
   resources:
-    requests: {cpu: 50m, memory: 256Mi}
+    requests: {cpu: 50m}
     limits: {memory: 1Gi}
 scraper:
   replicas: 2
   resources:
-    requests: {cpu: 150m, memory: 512Mi}
+    requests: {cpu: 150m}
     limits: {memory: 2Gi}
 compactor:
   replicas: 1
@@ -238,19 +241,19 @@ compactor:
   # -- With ephemeralClaims [default: the cluster's default class]
   storageClass: ""
   resources:
-    requests: {cpu: 50m, memory: 256Mi}
+    requests: {cpu: 50m}
     limits: {memory: 2Gi}
 ruler:
   replicas: 2
   resources:
-    requests: {cpu: 50m, memory: 128Mi}
+    requests: {cpu: 50m}
     limits: {memory: 512Mi}
 # The one process of the modes single, spoke and readonly. It takes the keys of a role, except replicas.
 standalone:
   # -- Modes single and readonly. With a bucket it also holds gateway.cacheSize
   persistentVolume: {size: 20Gi, storageClass: ""}
   resources:
-    requests: {cpu: 100m, memory: 512Mi}
+    requests: {cpu: 100m}
     limits: {memory: 1536Mi}
 
 # Tells people of alerts, so that no other Alertmanager is needed. It runs when it has a configuration.
@@ -265,7 +268,7 @@ alertmanager:
   existingSecretKey: alertmanager.yml
   replicas: 2
   resources:
-    requests: {cpu: 20m, memory: 64Mi}
+    requests: {cpu: 20m}
     limits: {memory: 512Mi}
 
 # TLS and users of the HTTP servers: docs/operations/security.md

@@ -61,3 +61,5 @@ adminApi: {enabled: true, webConfigSecret: norn-admins}
 recovery: {takeOverBucket: true, logShippingInterval: 30s}
 extraObjects:
   - {apiVersion: v1, kind: ConfigMap, metadata: {name: '{{ include "norn.fullname" . }}-extra'}, data: {a: b}}
+jobs:
+  command: [compare, "http://prometheus:9090", "http://norn:9090"]

@@ -188,6 +188,7 @@ lifecycle: {preStop: {sleep: {seconds: {{ .preStopSeconds }}}}}
 {{- with and (not .keepsPlacement) (not (contains "ephemeral-storage" (toJson $resources))) (include "norn.nodeDisk" .) }}
 {{- $_ := merge $resources (dict "requests" (dict "ephemeral-storage" .)) }}
 {{- end }}
+{{- with include "norn.memoryRequest" . }}{{ $_ := merge $resources (dict "requests" (fromJson .)) }}{{ end }}
 {{ include "norn.resources" $resources }}
 # A process reads its memory limit once.
 resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}]

@@ -2,7 +2,7 @@
 
 {{/*
 The pod template of such a command, placed like the main component. Takes root, component and args, and optionally:
-account (whose token it gets), mounts, and usesBucket for the identity, variables and extraVolumes of the pods that use the bucket.
+account (whose token it gets), mounts, resources, and usesBucket for the identity, variables and extraVolumes of the pods that use the bucket.
 */}}
 {{- define "norn.commandPod" -}}
 {{- $values := .root.Values -}}
@@ -35,7 +35,11 @@ spec:
       envFrom:
         - secretRef: {name: {{ . }}}
       {{- end }}
+      {{- if .resources }}
+      {{- include "norn.resources" .resources | nindent 6 }}
+      {{- else }}
       resources: {requests: {cpu: 10m, memory: 64Mi}, limits: {memory: 512Mi}}
+      {{- end }}
       {{- include "norn.volumeMounts" $volumes | nindent 6 }}
   {{- include "norn.volumes" $volumes | nindent 2 }}
 {{- end }}

@@ -35,6 +35,7 @@ Azure and Google Cloud. One that was created public may stay so: delete its Serv
 {{- end }}
 {{- end }}
 {{- end }}
+{{- include "norn.memoryWarnings" . }}
 {{- range concat (include "norn.sets" . | fromJsonArray) ($values.minio.enabled | ternary (list "minio") list) }}
 {{- $set := dict "root" $ "component" . }}
 {{- $name := include "norn.setName" $set }}
