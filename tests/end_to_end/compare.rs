@@ -15,13 +15,17 @@ use crate::harness::{
 const JOBS: &str = "
 global: {scrape_interval: 1s, evaluation_interval: 1s, external_labels: {site: eu}}
 rule_files: [rules.yml]
+alerting:
+  alertmanagers: [{path_prefix: /paging, static_configs: [{targets: [SECOND]}]}]
+  alert_relabel_configs: [{target_label: tier, replacement: 1}]
 scrape_configs:
   - {job_name: forgotten, static_configs: [{targets: [FIRST]}]}
   - {job_name: pair, static_configs: [{targets: [FIRST, SECOND]}]}
   - {job_name: single, static_configs: [{targets: [FIRST]}]}
   - {job_name: labelled, static_configs: [{targets: [FIRST], labels: {team: shop}}]}
   - {job_name: reached, metrics_path: /metrics, static_configs: [{targets: [FIRST]}]}
-  - {job_name: often, scrape_interval: 1s, static_configs: [{targets: [FIRST]}]}
+  - {metric_relabel_configs: [{source_labels: [__name__], regex: disk_used, target_label: __name__, replacement: renamed}],
+     job_name: often, scrape_interval: 1s, static_configs: [{targets: [FIRST]}]}
   - {job_name: whole, static_configs: [{targets: [FIRST]}]}
   - {job_name: probed, params: {module: [a]}, static_configs: [{targets: [FIRST]}]}
   - {job_name: detailed, static_configs: [{targets: [FIRST]}]}
@@ -43,7 +47,10 @@ groups:
 ";
 
 /// What is replaced in the two files, and the cause and the words with which it must be reported.
-const MISTAKES: [(&str, &str, &str, &str); 16] = [
+const MISTAKES: [(&str, &str, &str, &str); 19] = [
+    ("prefix: /paging", "prefix: /other", "outputs_differ", "/paging"),
+    ("target_label: tier", "target_label: rank", "outputs_differ", "alert_relabel_configs"),
+    ("replacement: renamed", "replacement: unwanted", "series_added", "unwanted"),
     ("site: eu", "site: ue", "external_labels_differ", "external label site"),
     (", annotations: {summary: Never}", "", "rule_differs", "lacks the annotation summary"),
     ("name: more", "name: more\n    interval: 2s", "rule_interval_differs", "every 2s in NEW"),
@@ -88,7 +95,8 @@ const MISTAKES: [(&str, &str, &str, &str); 16] = [
 ];
 
 /// The mistakes in flags and in what is pushed, and the effects that others must have.
-const FURTHER_FINDINGS: [(&str, &str); 7] = [
+const FURTHER_FINDINGS: [(&str, &str); 8] = [
+    ("history_hole", "series of stock"),
     ("retention_shorter", "2d in NEW"),
     ("history_hole", "jobs holed"),
     ("history_short", "jobs short"),
@@ -127,6 +135,7 @@ async fn push_history(address: &str, setup: Setup, end_ms: i64) {
     let written = [
         series("up", &[("job", "holed")], samples(|minute| (15..35).contains(&minute), 1.0)),
         series("up", &[("job", "short")], samples(|minute| minute < 25, 1.0)),
+        series("stock", &[], samples(|minute| minute < 50, 1.0)),
         series("price", &[], samples(|_| false, if setup == Setup::Right { 100.0 } else { 200.0 })),
     ];
     RemoteWriter::new(address).write(&written).await.expect("acknowledged");
@@ -198,8 +207,15 @@ async fn a_right_move_passes_and_each_mistake_is_found() {
     let report = until("a comparison of everything, without a difference", async || {
         let (code, text) = compare(dir, &old, &right.address, "json").await;
         let report: Value = serde_json::from_str(&text).expect(&text);
-        let counts =
-            [("settings", 4), ("targets", 10), ("rules", 7), ("alerts", 2), ("history", 11), ("answers", 10)];
+        let counts = [
+            ("settings", 4),
+            ("outputs", 2),
+            ("targets", 10),
+            ("rules", 7),
+            ("alerts", 2),
+            ("history", 11),
+            ("answers", 10),
+        ];
         let is_whole = counts.iter().all(|(check, same)| report["checks"][check]["same"] == *same);
         if code == Some(0) && is_whole && report["causes"] == json!([]) { Ok(report) } else { Err(text) }
     })

@@ -1,7 +1,7 @@
 //! `norn compare`: shows whether one server with Prometheus's API can replace another. It only reads.
 //!
 //! 1. [`servers`] sends each request to both, and takes the external labels off the results.
-//! 2. The checks run from causes to effects: [`settings`], [`targets`], [`rules`], [`metrics`], [`alerts`], [`history`], and the [`answers`] to
+//! 2. The checks run from causes to effects: [`settings`], [`outputs`], [`targets`], [`rules`], [`metrics`], [`alerts`], [`history`], and the [`answers`] to
 //!    the rules' expressions and to the user's [`queries`] and [`dashboards`].
 //! 3. [`report`] files each difference under its likely cause. A difference in a job or a metric that an earlier check has blamed
 //!    goes to that check's cause, so one mistake makes one group.
@@ -15,6 +15,7 @@ mod dashboards;
 mod history;
 mod metrics;
 mod mismatch;
+mod outputs;
 mod queries;
 mod report;
 mod rules;
@@ -75,6 +76,9 @@ impl Comparison<'_> {
 /// Exit code 1 if the servers differ; 2 if the input is invalid, or the comparison is incomplete.
 pub(crate) fn run(flags: &CompareFlags) -> Result<(), FatalError> {
     let mut report = ComparisonReport::default();
+    if flags.old_url == flags.new_url && flags.old_http_file == flags.new_http_file {
+        report.add_unknown(CompareCheck::Settings, "the servers", "OLD and NEW are the same URL");
+    }
     let queries = queries::read_all(flags, &mut report)?;
     crate::tools::print(async |out| {
         let servers = ServerPair::connect(flags).await?;
@@ -115,6 +119,9 @@ async fn run_checks(
     let runs = |check| !flags.skipped.contains(&check);
     if runs(CompareCheck::Settings) {
         settings::compare(&comparison, &mut report);
+    }
+    if runs(CompareCheck::Outputs) {
+        outputs::compare(&comparison, &mut report).await;
     }
     if runs(CompareCheck::Targets)
         && let Some(interval_ms) = targets::compare(&comparison, &mut report).await

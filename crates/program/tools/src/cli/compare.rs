@@ -15,6 +15,8 @@ use super::OutputFormat;
 pub(crate) enum CompareCheck {
     /// The external labels, the retention, the lookback and the offset of rules.
     Settings,
+    /// Where alerts and samples are sent.
+    Outputs,
     /// The targets with their labels, health and scrape interval.
     Targets,
     /// The rules with their definitions and health.

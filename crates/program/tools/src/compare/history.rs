@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::redundancy::list_names;
 use futures::StreamExt as _;
 use model::TimestampMs;
 
 use super::Comparison;
+use super::metrics::count_series;
 use super::report::{Cause, ComparisonReport};
 use super::servers::{RangeResult, Sides, StepGrid};
 use crate::cli::CompareCheck::History;
@@ -17,6 +19,8 @@ const STEP_MS: i64 = 300_000;
 const STEPS_PER_REQUEST: i64 = 2016;
 /// How far back the history is compared if the old server keeps more, or does not say.
 const HISTORY_MS_MAX: u64 = 5 * 365 * 86_400_000;
+/// At how many moments of the history the series of all metrics are counted. Doing that at each step would read everything.
+const SPOT_CHECKS: i64 = 4;
 
 /// What is known of one job. Steps are added oldest first.
 #[derive(Debug)]
@@ -52,6 +56,40 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
         report.add_not_compared(History, query, "OLD has no such series: give --history-selector");
     }
     report_gaps(&jobs, report);
+    // Another selector may mean that only those series were to be moved.
+    if comparison.flags.history_selector == "up" {
+        check_other_metrics(comparison, &jobs, report).await;
+    }
+}
+
+/// Finds metrics whose history is missing although `up` is there.
+async fn check_other_metrics(
+    comparison: &Comparison<'_>,
+    jobs: &BTreeMap<String, JobHistory>,
+    report: &mut ComparisonReport,
+) {
+    let Some(first_ms) = jobs.values().map(|job| job.first_ms + STEP_MS).min() else { return };
+    let steps = comparison.grid.end_ms.ms_since(first_ms) / STEP_MS - 2;
+    if steps < 0 {
+        return;
+    }
+    let starts_ms: BTreeSet<TimestampMs> =
+        (0..SPOT_CHECKS).map(|number| first_ms + steps * number / (SPOT_CHECKS - 1) * STEP_MS).collect();
+    for start_ms in starts_ms {
+        let end_ms = start_ms + STEP_MS;
+        let mut gaps = jobs.values().flat_map(|job| &job.gaps);
+        if gaps.any(|(from_ms, until_ms)| *from_ms <= end_ms && start_ms <= *until_ms) {
+            continue;
+        }
+        let counts =
+            count_series(comparison, StepGrid { start_ms, end_ms, step_ms: STEP_MS }, History, report).await;
+        let mut missing = counts.unwrap_or_default();
+        missing.retain(|_, count| count.old > 0 && count.new * 2 <= count.old);
+        if !missing.is_empty() {
+            let detail = format!("NEW lacks half or more of the series of {}", list_names(missing.keys()));
+            report.add_difference(History, Cause::HistoryHole, &time(start_ms), detail);
+        }
+    }
 }
 
 /// Returns the steps of each request, oldest first. The very last step is `end_ms`.

@@ -11,8 +11,8 @@ use model::labels::quote;
 use super::Comparison;
 use super::mismatch::{self, Mismatch, MismatchKind};
 use super::report::{Cause, ComparisonReport};
-use super::servers::{RangeResult, Sides};
-use crate::cli::CompareCheck::Metrics;
+use super::servers::{RangeResult, Sides, StepGrid};
+use crate::cli::CompareCheck::{self, Metrics};
 
 /// How many metrics one request names.
 const NAMES_PER_REQUEST_MAX: usize = 100;
@@ -26,19 +26,7 @@ type SeriesCounts = BTreeMap<String, Sides<usize>>;
 
 pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut ComparisonReport) {
     let recent = comparison.recent();
-    let [start, end] = [recent.start_ms, recent.end_ms].map(|time_ms| time_ms.seconds().to_string());
-    let parameters = [("start", &*start), ("end", &*end)];
-    let lists = match comparison
-        .servers
-        .get::<Option<Vec<String>>>("/api/v1/label/__name__/values", &parameters)
-        .await
-    {
-        Ok(lists) => lists,
-        Err(failure) => return report.add_failure(Metrics, "all", failure),
-    };
-    let names: BTreeSet<&str> = lists.old.iter().chain(&lists.new).flatten().map(String::as_str).collect();
-    let names: Vec<&str> = names.into_iter().filter(|name| !ALERT_METRICS.contains(name)).collect();
-    let counts = count_series(comparison, &names, report).await;
+    let Some(counts) = count_series(comparison, recent, Metrics, report).await else { return };
     if counts.is_empty() {
         return report.add_not_compared(Metrics, "all", "no current series on either side");
     }
@@ -59,14 +47,23 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
     }
 }
 
-async fn count_series(
+/// Returns the highest number of series that each metric has at these steps. Failures are reported under `check`.
+pub(super) async fn count_series(
     comparison: &Comparison<'_>,
-    names: &[&str],
+    steps: StepGrid,
+    check: CompareCheck,
     report: &mut ComparisonReport,
-) -> SeriesCounts {
+) -> Option<SeriesCounts> {
+    let [start, end] = [steps.start_ms, steps.end_ms].map(|time_ms| time_ms.seconds().to_string());
+    let parameters = [("start", &*start), ("end", &*end)];
+    let lists =
+        comparison.servers.get::<Option<Vec<String>>>("/api/v1/label/__name__/values", &parameters).await;
+    let lists = lists.map_err(|failure| report.add_failure(check, "all", failure)).ok()?;
+    let names: BTreeSet<&str> = lists.old.iter().chain(&lists.new).flatten().map(String::as_str).collect();
+    let names: Vec<&str> = names.into_iter().filter(|name| !ALERT_METRICS.contains(name)).collect();
     let requests = names.chunks(NAMES_PER_REQUEST_MAX).map(|names| async move {
         let query = format!("count by (__name__) ({})", write_selector(names));
-        (names, comparison.servers.query_range(&query, comparison.recent()).await)
+        (names, comparison.servers.query_range(&query, steps).await)
     });
     let mut responses = comparison.send_all("counting series", requests.collect());
     let mut counts = SeriesCounts::new();
@@ -82,10 +79,10 @@ async fn count_series(
                     counts.entry(labels.metric_name().to_owned()).or_default().new = highest(values);
                 }
             }
-            Err(failure) => report.add_failure(Metrics, &name_batch(names), failure),
+            Err(failure) => report.add_failure(check, &name_batch(names), failure),
         }
     }
-    counts
+    Some(counts)
 }
 
 /// Groups the metrics whose series can be read into requests.
@@ -157,7 +154,8 @@ fn compare_series(
         let is_new_metric = counts.get(&metric).is_none_or(|count| count.old == 0);
         let cause = match kind {
             MismatchKind::Missing => report.cause_of_change(Cause::SeriesMissing, &job, &[&metric]),
-            MismatchKind::Added if is_new_metric => Cause::OnlyInNew,
+            // If both scrape its job, the old server drops the metric on purpose.
+            MismatchKind::Added if is_new_metric && !report.shared_jobs.contains(&job) => Cause::OnlyInNew,
             MismatchKind::Added => report.cause_of_addition(Cause::SeriesAdded, &job, &[&metric]),
             MismatchKind::Relabeled => report.cause_of_change(Cause::LabelsDiffer, &job, &[&metric]),
         };

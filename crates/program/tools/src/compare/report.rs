@@ -25,6 +25,7 @@ pub(super) enum Cause {
     TargetDown,
     SeriesMissing,
     RetentionShorter,
+    OutputsDiffer,
     RuleMissing,
     RuleFails,
     RuleDiffers,
@@ -58,15 +59,18 @@ impl Cause {
             Self::SeriesMissing => {
                 "NEW lacks series: check metric_relabel_configs, limits, and who pushes them"
             }
+            Self::OutputsDiffer => {
+                "Alerts or samples are sent differently: copy alerting and remote_write, or give --skip=outputs"
+            }
             Self::RuleMissing => "NEW has not loaded rules: check rule_files, and its log",
             Self::RuleFails => "Rules fail in NEW: see their errors",
             Self::RuleDiffers => "Rules are defined differently: check the versions of their files",
             Self::AlertsDiffer => "Other alerts fire: if one has just ended, compare again",
-            Self::HistoryHole => "The history of NEW has holes: import again",
+            Self::HistoryHole => "The history of NEW has holes: import again, with --again after a delete",
             Self::HistoryShort => "The history of NEW begins later: import, and check its retention",
             Self::LabelsDiffer => "Labels differ: check relabeling and honor_labels, or give --ignore-label",
             Self::SeriesAdded => {
-                "NEW has more targets or series in the same job, which sums will count: check relabeling"
+                "NEW has more targets or series in the same job, which sums will count: check relabeling and honor_labels"
             }
             Self::RequestFails => "NEW fails where OLD answers: check its limits and feature flags",
             Self::IntervalDiffers => "Scrape intervals differ: check global.scrape_interval and the jobs",
@@ -138,6 +142,8 @@ pub(super) struct ComparisonReport {
     pub(super) files: BTreeMap<String, FileTally>,
     /// The names of the old server's recording rules.
     pub(super) recorded_metrics: BTreeSet<String>,
+    /// The jobs of which both servers scrape a target.
+    pub(super) shared_jobs: BTreeSet<String>,
     /// The causes of differences that later checks will meet again, by the name of the job.
     pub(super) blamed_jobs: BTreeMap<String, Cause>,
     /// The same by the name of a metric or an alert, and then by job. An empty job stands for all.
@@ -216,7 +222,9 @@ impl ComparisonReport {
         if self.tallies.values().any(|tally| tally.differences > 0) {
             Verdict::Different
         } else if self.unknown.is_some()
-            || self.tallies.iter().all(|(check, tally)| *check == CompareCheck::Settings || tally.same == 0)
+            || self.tallies.iter().all(|(check, tally)| {
+                matches!(check, CompareCheck::Settings | CompareCheck::Outputs) || tally.same == 0
+            })
         {
             Verdict::Incomplete
         } else {

@@ -23,6 +23,8 @@ pub(super) struct ServerSettings {
     pub(super) retention_ms: Option<u64>,
     lookback_ms: Option<u64>,
     rule_offset_ms: Option<u64>,
+    /// The whole configuration, or null.
+    pub(super) file: Value,
 }
 
 impl ServerSettings {
@@ -44,6 +46,7 @@ impl ServerSettings {
             lookback_ms: read_duration(flags["query.lookback-delta"].as_str()).filter(|ms| *ms > 0),
             rule_offset_ms: global
                 .map(|global| read_duration(global["rule_query_offset"].as_str()).unwrap_or(0)),
+            file: file.unwrap_or_default(),
         }
     }
 }

@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use super::Comparison;
 use super::mismatch::{self, Mismatch, MismatchKind};
+use super::outputs;
 use super::report::{Cause, ComparisonReport};
 use super::servers::{ApiLabels, Sides};
 use crate::cli::CompareCheck::Targets;
@@ -50,9 +51,18 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
         report.add_not_compared(Targets, "all", "OLD has no targets");
         return None;
     }
-    report_unmatched(&targets, report);
+    if targets.new.is_empty() && outputs::old_writes_to_new(comparison) {
+        report.add_not_compared(
+            Targets,
+            "all",
+            "NEW scrapes nothing and OLD writes to it, so OLD must keep running",
+        );
+    } else {
+        report_unmatched(&targets, report);
+    }
     for (labels, old) in &targets.old {
         let Some(new) = targets.new.get(labels) else { continue };
+        report.shared_jobs.insert(labels.get("job").to_owned());
         let subject = labels.to_string();
         if let Some((cause, detail)) = find_difference(old, new) {
             report.add_difference(Targets, cause, &subject, detail);

@@ -84,6 +84,12 @@ pub(super) fn check_tenant(meta: &TsdbMeta, given: &[(String, String)]) -> Resul
     ))
 }
 
+/// Returns whether a block is known to be of Mimir or Cortex, and does not say of which tenant.
+pub(super) fn has_unnamed_tenant(meta: &TsdbMeta) -> bool {
+    let labels = external_labels(meta);
+    !labels.contains_key(TENANT_LABEL) && STORAGE_LABELS.iter().any(|name| labels.contains_key(*name))
+}
+
 /// Returns whether Thanos gave a block all of these external labels.
 pub(super) fn is_of(meta: &TsdbMeta, labels: &[(String, String)]) -> bool {
     let external = external_labels(meta);

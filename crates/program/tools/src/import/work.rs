@@ -149,7 +149,22 @@ impl ImportWork {
                 .min()
                 .is_some_and(|finest_ms| finest_ms != planned.resolution_ms)
         };
+        let was_deleted = |planned: &&PlannedUnit| {
+            catalogue.deletes().any(|delete| planned.unit.range.overlaps(&delete.order.range()))
+        };
+        let lacks_tenant = |planned: &&PlannedUnit| {
+            planned.labels.added().is_empty()
+                && planned.blocks.iter().any(|at| plan::has_unnamed_tenant(&self.blocks[*at].meta))
+        };
         let spans = [
+            (
+                span(self.open_units().filter(was_deleted)),
+                "series were deleted, and return if the source has them: repeat those deletes after the import",
+            ),
+            (
+                span(self.open_units().filter(lacks_tenant)),
+                "blocks of Mimir or Cortex get no label for their tenant: if you have several, give --label tenant_id=NAME",
+            ),
             (
                 span(self.with_verdict(RetentionVerdict::Reduced)),
                 "the retention keeps these samples only downsampled",
