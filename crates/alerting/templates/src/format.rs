@@ -3,13 +3,19 @@
 mod float;
 mod output;
 mod printer;
-mod quoted;
 mod verbs;
+
+pub(crate) use model::go_literal::{backquote, quote};
 
 pub(crate) use self::output::{LimitedText, TEXT_BYTES_MAX, TextTooLong};
 use self::printer::ValuePrinter;
-pub(crate) use self::quoted::{backquote, code_point, quote};
 use crate::value::TemplateValue;
+
+/// Returns a character by its number, and itself if it is printable: `U+00E9 'é'`.
+pub(crate) fn code_point(c: char) -> String {
+    let code = format!("U+{:04X}", u32::from(c));
+    if model::is_printable(c) { format!("{code} '{c}'") } else { code }
+}
 
 /// Appends a value as an action shows it.
 pub(crate) fn push_value(out: &mut LimitedText, value: &TemplateValue) {

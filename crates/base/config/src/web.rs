@@ -238,24 +238,12 @@ impl raw::RateLimit {
 
 /// Reads a duration as Go writes it: `100ms`, `1.5s`, `1m30s`; a number alone is in nanoseconds.
 fn go_duration(text: &str) -> Result<Duration, ValueError> {
-    const UNITS: [(&str, f64); 7] =
-        [("ns", 1e-9), ("us", 1e-6), ("µs", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
-    let error = || ValueError::Duration { text: text.to_owned() };
     if let Ok(nanoseconds) = text.parse() {
         return Ok(Duration::from_nanos(nanoseconds));
     }
-    let mut rest = text;
-    let mut seconds = 0.0;
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(error)?;
-        let (number, after) = rest.split_at(end);
-        let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(end);
-        let (_, length) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(error)?;
-        seconds += number.parse::<f64>().map_err(|_| error())? * length;
-        rest = after;
-    }
-    Duration::try_from_secs_f64(seconds).map_err(|_| error())
+    model::go_literal::parse_duration_ms(text)
+        .and_then(|ms| Duration::try_from_secs_f64(ms / 1e3).ok())
+        .ok_or_else(|| ValueError::Duration { text: text.to_owned() })
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub use self::filter::NameFilter;
 pub use self::stored::LabelIter;
 use self::stored::{compare, stored_labels};
-use crate::unicode::is_printable;
+pub use crate::go_literal::quote;
 use crate::varint::{ByteCursor, push_bytes, unsigned_len};
 
 /// The label that holds the metric's name.
@@ -304,33 +304,6 @@ impl fmt::Debug for LabelSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
-}
-
-/// Quotes a text like Go's `strconv.Quote`.
-pub fn quote(text: &str) -> String {
-    let mut quoted = String::with_capacity(text.len() + 2);
-    quoted.push('"');
-    for c in text.chars() {
-        match c {
-            '"' => quoted.push_str("\\\""),
-            '\\' => quoted.push_str("\\\\"),
-            '\n' => quoted.push_str("\\n"),
-            '\r' => quoted.push_str("\\r"),
-            '\t' => quoted.push_str("\\t"),
-            '\x07' => quoted.push_str("\\a"),
-            '\x08' => quoted.push_str("\\b"),
-            '\x0c' => quoted.push_str("\\f"),
-            '\x0b' => quoted.push_str("\\v"),
-            c if is_printable(c) => quoted.push(c),
-            c => match c as u32 {
-                code @ 0..0x80 => quoted.push_str(&format!("\\x{code:02x}")),
-                code @ 0x80..0x1_0000 => quoted.push_str(&format!("\\u{code:04x}")),
-                code => quoted.push_str(&format!("\\U{code:08x}")),
-            },
-        }
-    }
-    quoted.push('"');
-    quoted
 }
 
 /// Returns whether a name matches `[a-zA-Z_][a-zA-Z0-9_]*`.

@@ -15,6 +15,7 @@ pub mod encoding;
 pub mod error;
 pub mod exemplar;
 pub mod float;
+pub mod go_literal;
 pub mod histogram;
 pub mod ids;
 pub mod labels;

@@ -1,6 +1,6 @@
-//! Prints bytes like Go's `%q`, for error messages.
+//! Quotes the beginning of malformed input, for error messages.
 
-use std::fmt::Write;
+use model::go_literal::{UnicodeEscapes, quote_with};
 
 /// How much of a malformed line an error shows; the rest could be megabytes.
 pub(crate) const DISPLAYED_BYTES_MAX: usize = 512;
@@ -8,32 +8,9 @@ pub(crate) const DISPLAYED_BYTES_MAX: usize = 512;
 /// Returns bytes in quotes, with escapes for unprintable bytes; longer input is cut and ends in an ellipsis.
 pub(crate) fn quote(bytes: &[u8]) -> String {
     let displayed = &bytes[..bytes.len().min(DISPLAYED_BYTES_MAX)];
-    let mut quoted = String::with_capacity(displayed.len() + 2);
-    quoted.push('"');
-    for chunk in displayed.utf8_chunks() {
-        chunk.valid().chars().for_each(|c| push(&mut quoted, c));
-        for byte in chunk.invalid() {
-            write!(quoted, "\\x{byte:02x}").expect("a string takes everything");
-        }
+    let mut quoted = quote_with(displayed, '"', UnicodeEscapes::Never);
+    if displayed.len() < bytes.len() {
+        quoted.insert_str(quoted.len() - 1, "...");
     }
-    quoted.push_str(if displayed.len() < bytes.len() { "...\"" } else { "\"" });
     quoted
-}
-
-fn push(quoted: &mut String, c: char) {
-    match c {
-        '"' => quoted.push_str("\\\""),
-        '\\' => quoted.push_str("\\\\"),
-        '\n' => quoted.push_str("\\n"),
-        '\r' => quoted.push_str("\\r"),
-        '\t' => quoted.push_str("\\t"),
-        '\x07' => quoted.push_str("\\a"),
-        '\x08' => quoted.push_str("\\b"),
-        '\x0b' => quoted.push_str("\\v"),
-        '\x0c' => quoted.push_str("\\f"),
-        c if (c as u32) < 0x20 || c as u32 == 0x7f => {
-            write!(quoted, "\\x{:02x}", c as u32).expect("a string takes everything");
-        }
-        c => quoted.push(c),
-    }
 }

@@ -8,14 +8,14 @@ use std::fmt;
 
 use model::TimestampMs;
 use model::float::format_general;
-use model::labels::quote;
+use model::go_literal::{quote, quote_bytes};
 
 use crate::ast::{
     AggregateExpr, AtModifier, BinaryExpr, BinaryOp, DurationSpec, Expr, MatchCardinality, NodeId, NodeKind,
     SubqueryExpr, UnaryOp, VectorSelector, format_seconds,
 };
 use crate::parser::FeatureGate;
-use crate::parser::text::{is_bare_name, quote_bytes};
+use crate::parser::text::is_bare_name;
 
 /// A piece of pending output.
 enum PrintItem {

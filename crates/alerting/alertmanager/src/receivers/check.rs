@@ -223,21 +223,8 @@ impl<'a> SectionCheck<'a> {
 
 /// Reads a duration as Go does: `1m30s`, `1.5h`, `500ms`.
 fn parse_go_duration_ms(text: &str) -> Result<u64, String> {
-    let error = || format!("{} is not a duration, expected a number with its unit like 10s", quote(text));
-    let units = [("ns", 1e-6), ("us", 1e-3), ("µs", 1e-3), ("ms", 1.0), ("s", 1e3), ("m", 6e4), ("h", 3.6e6)];
-    let mut total = 0.0;
-    let mut rest = text;
-    if text == "0" {
-        return Ok(0);
+    match model::go_literal::parse_duration_ms(text) {
+        Some(ms) => Ok(ms as u64),
+        None => Err(format!("{} is not a duration, expected a number with its unit like 10s", quote(text))),
     }
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(error)?;
-        let (number, after) = rest.split_at(digits);
-        let unit_length = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit_length);
-        let (_, factor) = units.into_iter().find(|(name, _)| *name == unit).ok_or_else(error)?;
-        total += number.parse::<f64>().map_err(|_| error())? * factor;
-        rest = after;
-    }
-    Ok(total as u64)
 }

@@ -1,8 +1,9 @@
 //! One value under one verb.
 
+use model::go_literal::{UnicodeEscapes, backquote, quote, quote_char, quote_with};
+
 use super::float;
 use super::output::LimitedText;
-use super::quoted::{backquote, quote, quote_with};
 use crate::value::{NESTED_MAX, TemplateValue};
 
 /// The flags between a percent sign and its verb.
@@ -175,10 +176,14 @@ impl<'o> ValuePrinter<'o> {
         let text = &text[..end.map_or(text.len(), |(end, _)| end)];
         match verb {
             'q' if self.flags.sharp => self.pad(&backquote(text)),
-            'q' => self.pad(&quote_with(text, '"', self.flags.plus)),
+            'q' => self.pad(&quote_with(text.as_bytes(), '"', self.unicode_escapes())),
             _ if self.flags.is_source => self.pad(&quote(text)),
             _ => self.pad(text),
         }
+    }
+
+    fn unicode_escapes(&self) -> UnicodeEscapes {
+        if self.flags.plus { UnicodeEscapes::Always } else { UnicodeEscapes::Unprintable }
     }
 
     /// Writes the bytes of a text in hexadecimal.
@@ -208,7 +213,7 @@ impl<'o> ValuePrinter<'o> {
         let character = u32::try_from(number).ok().and_then(char::from_u32).unwrap_or('\u{fffd}');
         match verb {
             'c' => return self.pad(&character.to_string()),
-            'q' => return self.pad(&quote_with(&character.to_string(), '\'', self.flags.plus)),
+            'q' => return self.pad(&quote_char(character, self.unicode_escapes())),
             'U' => return self.unicode(number, character),
             _ => {}
         }

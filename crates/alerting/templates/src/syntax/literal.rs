@@ -1,5 +1,7 @@
 //! Numbers, characters and strings as Go writes them.
 
+use model::go_literal::{self, EscapedValue};
+
 /// A number in a template: an integer, a float, or either, whichever is asked for.
 #[derive(Debug)]
 pub(crate) struct NumberLiteral {
@@ -48,14 +50,18 @@ impl NumberLiteral {
 
     /// Reads a character in single quotes, which is a number.
     pub(super) fn parse_character(text: &str) -> Result<Self, NumberError> {
-        let mut bytes = Vec::new();
-        let rest = unescape(&text[1..], '\'', &mut bytes).ok_or(NumberError::Escape)?;
+        let mut chars = text[1..].chars();
+        let (value, rest) = match chars.next() {
+            None | Some('\'') => return Err(NumberError::Escape),
+            Some('\\') => go_literal::read_escape(chars.as_str(), '\'').or(Err(NumberError::Escape))?,
+            Some(c) => (EscapedValue::Char(c), chars.as_str()),
+        };
         if rest != "'" {
             return Err(NumberError::Character(text.to_owned()));
         }
-        let code = match std::str::from_utf8(&bytes).ok().and_then(|text| text.chars().next()) {
-            Some(c) => i64::from(u32::from(c)),
-            None => i64::from(bytes[0]),
+        let code = match value {
+            EscapedValue::Char(c) => i64::from(u32::from(c)),
+            EscapedValue::Byte(byte) => i64::from(byte),
         };
         let float = Some(code as f64);
         Ok(Self { text: text.to_owned(), int: Some(code), float, looks_like_float: false })
@@ -139,55 +145,6 @@ pub(super) fn unquote(text: &str) -> Option<String> {
     if text.starts_with('`') {
         return Some(body.replace('\r', ""));
     }
-    let mut bytes = Vec::with_capacity(body.len());
-    let mut rest = body;
-    while !rest.is_empty() {
-        rest = unescape(rest, '"', &mut bytes)?;
-    }
+    let bytes = go_literal::unescape(body, '"').ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-/// Takes one character, which may be escaped, off a text within these quotes; returns the rest.
-fn unescape<'t>(text: &'t str, quote: char, bytes: &mut Vec<u8>) -> Option<&'t str> {
-    let mut chars = text.chars();
-    let first = chars.next()?;
-    let mut push = |c: char| bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-    if first != '\\' {
-        push(first);
-        return (first != quote).then_some(chars.as_str());
-    }
-    let escape = chars.next()?;
-    let rest = chars.as_str();
-    let code = |length: usize, radix: u32| {
-        let digits = rest.get(..length).filter(|digits| digits.chars().all(|c| c.is_digit(radix)))?;
-        Some((u32::from_str_radix(digits, radix).ok()?, &rest[length..]))
-    };
-    match escape {
-        'a' => push('\u{7}'),
-        'b' => push('\u{8}'),
-        'f' => push('\u{c}'),
-        'n' => push('\n'),
-        'r' => push('\r'),
-        't' => push('\t'),
-        'v' => push('\u{b}'),
-        '\\' => push('\\'),
-        _ if escape == quote => push(quote),
-        'u' | 'U' => {
-            let (code, rest) = code(if escape == 'u' { 4 } else { 8 }, 16)?;
-            push(char::from_u32(code)?);
-            return Some(rest);
-        }
-        'x' => {
-            let (code, rest) = code(2, 16)?;
-            bytes.push(code as u8);
-            return Some(rest);
-        }
-        '0'..='7' => {
-            let digits = text.get(1..4).filter(|digits| digits.chars().all(|c| c.is_digit(8)))?;
-            bytes.push(u8::try_from(u32::from_str_radix(digits, 8).ok()?).ok()?);
-            return Some(&text[4..]);
-        }
-        _ => return None,
-    }
-    Some(rest)
 }

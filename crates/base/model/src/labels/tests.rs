@@ -19,12 +19,6 @@ fn prints_like_prometheus() {
 }
 
 #[test]
-fn quotes_like_go() {
-    let text = "a\x07\x08\x0c\n\r\t\x0b\\\"\x00\x7f é☺\u{a0}\u{feff}\u{e0001}";
-    assert_eq!(quote(text), r#""a\a\b\f\n\r\t\v\\\"\x00\x7f é☺\u00a0\ufeff\U000e0001""#);
-}
-
-#[test]
 fn order_is_label_by_label_not_byte_by_byte() {
     let short = LabelSet::from_pairs([("a", "zz")]);
     let long_value = LabelSet::from_pairs([("a", "b"), ("c", "d")]);

@@ -1,6 +1,6 @@
 //! The strict grammar: names and values are words, or texts in double quotes with the escapes of Go.
 
-use model::MatchOp;
+use model::{MatchOp, go_literal};
 
 use super::{AlertMatcher, is_reserved};
 use crate::MatcherError;
@@ -90,52 +90,10 @@ fn quoted_length(text: &str) -> Option<usize> {
     None
 }
 
-/// Undoes the escapes of Go's `strconv.Quote`; `None` for others, and for a result that is not UTF-8.
-fn unquote(text: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(c) = rest.chars().next() {
-        rest = &rest[c.len_utf8()..];
-        if c == '\n' {
-            return None;
-        }
-        if c != '\\' {
-            bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-            continue;
-        }
-        let escape = rest.chars().next()?;
-        let (digits, radix) = match escape {
-            'x' => (2, 16),
-            'u' => (4, 16),
-            'U' => (8, 16),
-            '0'..='7' => (3, 8),
-            _ => (0, 0),
-        };
-        let start = usize::from(radix == 16);
-        if radix != 0 {
-            let code = rest.get(start..start + digits).filter(|code| !code.starts_with('+'))?;
-            let code = u32::from_str_radix(code, radix).ok()?;
-            rest = &rest[start + digits..];
-            match escape {
-                'u' | 'U' => {
-                    bytes.extend_from_slice(char::from_u32(code)?.encode_utf8(&mut [0; 4]).as_bytes())
-                }
-                _ => bytes.push(u8::try_from(code).ok()?),
-            }
-            continue;
-        }
-        bytes.push(match escape {
-            'a' => 7,
-            'b' => 8,
-            'f' => 12,
-            'n' => b'\n',
-            'r' => b'\r',
-            't' => b'\t',
-            'v' => 11,
-            '\\' | '"' => escape as u8,
-            _ => return None,
-        });
-        rest = &rest[1..];
+/// Decodes what stands between the quotes. Returns `None` for a line break, an invalid escape, or a result that is not UTF-8.
+fn unquote(body: &str) -> Option<String> {
+    if body.contains('\n') {
+        return None;
     }
-    String::from_utf8(bytes).ok()
+    String::from_utf8(go_literal::unescape(body, '"').ok()?).ok()
 }

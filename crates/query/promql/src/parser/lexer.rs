@@ -6,6 +6,7 @@
 //! at the end of the text. Linear time: no token is read twice.
 
 use model::ErrorReason;
+use model::go_literal::{UnicodeEscapes, quote_char, read_escape};
 
 use super::FeatureGate;
 use super::token::{Keyword, QueryToken, TokenKind};
@@ -86,15 +87,9 @@ impl<'a> QueryLexer<'a> {
 
     /// Quotes the character at an offset like Go's `%q` of a rune.
     fn char_at(&self, offset: usize) -> String {
-        match self.query[offset..].chars().next() {
-            Some('\'') => "'\\''".to_owned(),
-            Some(c) => {
-                let quoted = model::labels::quote(c.encode_utf8(&mut [0; 4]));
-                if c == '"' { "'\"'".to_owned() } else { format!("'{}'", &quoted[1..quoted.len() - 1]) }
-            }
-            // Go prints this character for the end of the input.
-            None => "'\u{fffd}'".to_owned(),
-        }
+        // Go prints the replacement character for the end of the input.
+        let c = self.query[offset..].chars().next().unwrap_or(char::REPLACEMENT_CHARACTER);
+        quote_char(c, UnicodeEscapes::Unprintable)
     }
 
     fn skip_space(&mut self) {
@@ -322,10 +317,11 @@ impl<'a> QueryLexer<'a> {
         loop {
             match self.peek() {
                 Some(b'\\') => {
-                    self.offset += 1;
-                    super::text::check_escape(self.query, &mut self.offset, quote).map_err(|error| {
+                    let escape = &self.query[self.offset + 1..];
+                    let (_, rest) = read_escape(escape, char::from(quote)).map_err(|error| {
                         ParseError::at(self.query, start as u32, ErrorReason::from_cause(error))
                     })?;
+                    self.offset = self.query.len() - rest.len();
                 }
                 None | Some(b'\n') => return self.fail(start, "unterminated quoted string"),
                 Some(byte) => {

@@ -100,7 +100,7 @@ impl QueryParser<'_> {
     /// Decodes a string token that must be UTF-8, as all label names and values are.
     pub(super) fn utf8(&self, token: QueryToken) -> Result<String, ParseError> {
         String::from_utf8(text::unquote(self.text(token.span))).or_else(|error| {
-            let quoted = text::quote_bytes(error.as_bytes());
+            let quoted = model::go_literal::quote_bytes(error.as_bytes());
             self.fail(token.span, format!("label names and values must be UTF-8, got {quoted}"))
         })
     }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use model::LabelSet;
+use model::go_literal::quote_bytes;
 use storage::MemoryReservation;
 
 use super::{RowGroups, group_labels};
@@ -11,7 +12,6 @@ use crate::ast::AggregateExpr;
 use crate::error::QueryError;
 use crate::exec::meter::Meter;
 use crate::exec::vector::{SeriesMeta, VectorRow, VectorRows, is_absent};
-use crate::parser::text::quote_bytes;
 
 /// Counts the samples of each value in each group; `label` is the one that gets the value.
 pub(super) fn evaluate(

@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 
+use model::go_literal::quote_bytes;
 use model::labels::METRIC_NAME;
 use model::{LabelSet, Regexp};
 
 use crate::error::QueryError;
 use crate::exec::meter::Meter;
 use crate::exec::vector::VectorRows;
-use crate::parser::text::quote_bytes;
 
 fn label_name<'a>(bytes: &'a [u8], role: &str, function: &str) -> Result<&'a str, QueryError> {
     match std::str::from_utf8(bytes) {
