@@ -7,7 +7,7 @@ use alertmanager::RoutingTree;
 use alertmanager::file::{AlertmanagerConfig, AlertmanagerPart};
 use alertmanager::receivers::{IntegrationConfig, ReceiverConfig};
 use config::{ConfigError, ValueSources};
-use http_client::HttpClientSettings;
+use http_client::{HttpClientSettings, StreamDialer};
 use operator::AlertmanagerResources;
 use templates::{EscapeMode, TemplateError, TemplateSet};
 
@@ -50,6 +50,7 @@ pub struct NotifierSetup {
     pub(crate) templates: TemplateSet,
     /// The HTTP client settings of each integration, per receiver.
     pub(crate) clients: Vec<Vec<Arc<HttpClientSettings>>>,
+    dialer: StreamDialer,
     /// The files that it was read from, the configuration first.
     texts: Vec<String>,
 }
@@ -97,20 +98,25 @@ impl NotifierSetup {
         if !errors.is_empty() {
             return Err(SetupError::Templates(errors));
         }
-        Ok(Self::assemble(config, templates))
+        Ok(Self::assemble(config, templates, StreamDialer::default()))
     }
 
-    fn assemble(config: AlertmanagerConfig, templates: TemplateSet) -> Self {
+    /// Makes the integrations that speak HTTP open their connections with `dialer`, as on a simulated network.
+    pub fn with_dialer(self, dialer: StreamDialer) -> Self {
+        Self { texts: self.texts, ..Self::assemble(self.config, self.templates, dialer) }
+    }
+
+    fn assemble(config: AlertmanagerConfig, templates: TemplateSet, dialer: StreamDialer) -> Self {
         let clients = config.receivers.iter().map(|receiver| {
             receiver
                 .integrations
                 .iter()
-                .map(|integration| HttpClientSettings::new(&integration.http))
+                .map(|integration| HttpClientSettings::dialing(&integration.http, dialer.clone()))
                 .collect()
         });
         let routes = RoutingTree::new(&config);
         let clients = clients.collect();
-        Self { routes, clients, templates, config, texts: Vec::new() }
+        Self { routes, clients, dialer, templates, config, texts: Vec::new() }
     }
 
     /// Reads the text of a resource, or returns why it cannot be added to this setup.
@@ -153,7 +159,7 @@ impl NotifierSetup {
         let breaks_line = |c: char| c.is_control() || c.is_whitespace();
         let comment = |problem: &String| ["# Warning: ", &problem.replace(breaks_line, " "), "\n"].concat();
         config.redacted.insert_str(0, &problems.iter().map(comment).collect::<String>());
-        Self::assemble(config, self.templates.clone())
+        Self::assemble(config, self.templates.clone(), self.dialer.clone())
     }
 
     /// Returns warnings to log about settings that are accepted but should be changed.

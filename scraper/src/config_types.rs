@@ -8,6 +8,7 @@ use config::ScrapeDefaults;
 use config::norn::NornConfig;
 use discovery::ScrapeConfig;
 use discovery::kubernetes::KubernetesClusters;
+use http_client::StreamDialer;
 use remote_write_client::RemoteReceivers;
 use storage::MemoryPool;
 
@@ -53,6 +54,8 @@ pub struct ScraperConfig {
     pub retry_for: Duration,
     /// How long a target may be without a scraper, beyond the refresh interval of its discovery, before an alarm is raised.
     pub unscraped_alarm_delay: Duration,
+    /// Opens the connections to targets in place of TCP, as on a simulated network.
+    pub dialer: Option<StreamDialer>,
     /// Remote write to other systems.
     pub remotes: Arc<RemoteReceivers>,
     /// Whether to accept Zstandard in requests; compressed responses are decoded in any case.
@@ -83,6 +86,7 @@ impl ScraperConfig {
             stores_samples: true,
             retry_for: RETRY_FOR,
             unscraped_alarm_delay: UNSCRAPED_ALARM_DELAY,
+            dialer: None,
             remotes: Arc::default(),
             asks_for_zstd: false,
         }

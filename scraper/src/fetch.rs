@@ -8,7 +8,7 @@ use http::Method;
 use http::header::{
     ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT,
 };
-use http_client::{HttpRequestHead, HttpSession};
+use http_client::{HttpClientSettings, HttpRequestHead, HttpSession};
 use scrape::accept_header;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -62,11 +62,15 @@ impl TargetClient {
         headers.insert(ACCEPT_ENCODING, text(encoding));
         headers.insert(USER_AGENT, text(concat!("Norn/", env!("CARGO_PKG_VERSION"))));
         headers.insert("x-prometheus-scrape-timeout-seconds", text(&timeout_seconds));
+        let client = match &shared.dialer {
+            Some(dialer) => HttpClientSettings::dialing(&target.job.http, dialer.clone()),
+            None => target.client.clone(),
+        };
         Self {
             room: shared.bodies.clone(),
             room_bytes: shared.bodies_bytes_max,
             decoded_room: shared.decoded_bodies.clone(),
-            session: HttpSession::new(target.client.clone()),
+            session: HttpSession::new(client),
             headers,
             expected_bytes: 0,
         }

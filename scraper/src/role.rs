@@ -8,6 +8,7 @@ use access::FollowedTenants;
 use config::ScrapeDefaults;
 use discovery::kubernetes::KubernetesClusters;
 use discovery::{DiscoverySet, ScrapeConfig};
+use http_client::StreamDialer;
 use operator::{OperatorFollower, OperatorJobs};
 use parking_lot::Mutex;
 use proto::scrape::scrape_server::ScrapeServer;
@@ -41,6 +42,8 @@ pub(crate) struct ScraperShared {
     pub(crate) session: Arc<ClusterSession>,
     /// See [`ScraperConfig::zone`].
     pub(crate) zone: String,
+    /// See [`ScraperConfig::dialer`].
+    pub(crate) dialer: Option<StreamDialer>,
     pub(crate) buffer: Arc<WriteBuffer>,
     pub(crate) held: HeldScrapes,
     /// Remote write to other systems.
@@ -113,6 +116,7 @@ impl Scraper {
             context: context.clone(),
             session,
             zone: config.zone,
+            dialer: config.dialer,
             buffer,
             held: HeldScrapes::default(),
             remotes: config.remotes,

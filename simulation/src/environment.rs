@@ -36,6 +36,10 @@ pub(crate) struct ClusterLayout {
     pub(crate) first_ingester_count: usize,
     /// Machines take turns among this many zones; with 0, they have none.
     pub(crate) zones: usize,
+    pub(crate) lease: Duration,
+    pub(crate) block_duration_ms: i64,
+    /// The value of the external label `cluster`.
+    pub(crate) cluster_label: Option<&'static str>,
     pub(crate) series_a_writer: u32,
     /// Pause between two samples of a series, ms: minimum and maximum.
     pub(crate) write_pause_ms: (u64, u64),
@@ -57,6 +61,9 @@ impl ClusterLayout {
     pub(crate) const SMALL: Self = Self {
         first_ingester_count: REPLICAS,
         zones: usize::MAX,
+        lease: LEASE,
+        block_duration_ms: BLOCK_DURATION_MS,
+        cluster_label: None,
         series_a_writer: 4,
         write_pause_ms: (20, 250),
         read_pause_ms: (50, 400),
@@ -142,9 +149,11 @@ impl SimulationEnvironment {
         ClusterSettings {
             name: CLUSTER.to_owned(),
             uuid: format!("{:032x}", self.seed),
-            external_labels: BTreeMap::new(),
-            block_duration_ms: BLOCK_DURATION_MS,
-            out_of_order_window_ms: OUT_OF_ORDER_MS,
+            external_labels: BTreeMap::from_iter(
+                self.layout.cluster_label.map(|value| ("cluster".to_owned(), value.to_owned())),
+            ),
+            block_duration_ms: self.layout.block_duration_ms,
+            out_of_order_window_ms: self.layout.block_duration_ms / 4,
             shards: self.shards,
             replicas: REPLICAS as u32,
             exemplars_max: 0,

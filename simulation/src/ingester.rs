@@ -19,7 +19,7 @@ use wal::memory::MemoryDisk;
 use writer::{ShardWriter, WriterConfig, WriterMetrics};
 
 use crate::alert_history::follow_alert_state;
-use crate::environment::{CLUSTER, LEASE, SimulationEnvironment, address_of, http_address_of};
+use crate::environment::{CLUSTER, SimulationEnvironment, address_of, http_address_of};
 use crate::network::MachineNumber;
 
 /// Maximum time by which a sample may be ahead of the leader's clock.
@@ -104,7 +104,7 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
         settings: environment.settings(),
         objects: Arc::new(environment.objects.clone()),
         bucket: BucketConfig { is_read_only: false, shipping_interval: Some(SHIPPING_INTERVAL) },
-        lease: LEASE,
+        lease: environment.layout.lease,
         forget_after: environment.layout.forget_after,
         norn: Arc::new(config::NornConfig {
             cluster: config::norn::ClusterConfig {

@@ -30,6 +30,8 @@ mod rulers;
 mod schedule;
 mod signals;
 mod survival;
+#[cfg(test)]
+mod tests;
 mod trace;
 mod weeks;
 

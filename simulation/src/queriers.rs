@@ -118,13 +118,7 @@ impl QuerierUsers {
                 );
                 timeseries.push(to_time_series(series, time_ms, value));
             }
-            let body = WriteRequest { timeseries, ..WriteRequest::default() }.encode_to_vec();
-            let body = snap::raw::Encoder::new().compress_vec(&body).expect("the body is small");
-            let request = Request::post("/api/v1/write")
-                .header("content-encoding", "snappy")
-                .header("content-type", "application/x-protobuf")
-                .body(Body::from(body));
-            if self.call(request.expect("a valid request")).await.is_none() {
+            if self.call(remote_write_request(timeseries)).await.is_none() {
                 continue;
             }
             environment.progress.note(format!("push through machine {machine}"));
@@ -184,6 +178,17 @@ impl QuerierUsers {
         );
         is_success.then_some(body)
     }
+}
+
+/// Builds the HTTP request that pushes these series.
+pub(crate) fn remote_write_request(timeseries: Vec<TimeSeries>) -> Request<Body> {
+    let body = WriteRequest { timeseries, ..WriteRequest::default() }.encode_to_vec();
+    let body = snap::raw::Encoder::new().compress_vec(&body).expect("the body is small");
+    Request::post("/api/v1/write")
+        .header("content-encoding", "snappy")
+        .header("content-type", "application/x-protobuf")
+        .body(Body::from(body))
+        .expect("a valid request")
 }
 
 fn to_time_series(series: SeriesNumber, timestamp: i64, value: f64) -> TimeSeries {

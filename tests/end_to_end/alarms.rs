@@ -1,5 +1,7 @@
-//! When alerting itself fails, a person is told, Watchdog stops, and no alert resolves. These tests mostly wait: the alarms have
-//! their real delays.
+//! The binary raises its alarms, and they reach a person by both ways.
+//!
+//! Only one test here waits for the real delays. What happens in the minutes after a role or the majority is lost is tested in
+//! virtual time, in `simulation/src/tests/alarms.rs`.
 
 use std::fs;
 use std::path::Path;
@@ -8,11 +10,11 @@ use serde_json::Value;
 use tests::s3::MemS3;
 
 use crate::harness::{
-    ApiClient, BinaryRelease, InboxBehaviour, LocalCluster, NornProcess, RemoteWriter, ScrapeTarget,
-    WebhookInbox, free_ports, norn_command, now_ms, series, time_ms, until,
+    ApiClient, InboxBehaviour, LocalCluster, NornProcess, RemoteWriter, WebhookInbox, free_ports,
+    norn_command, now_ms, series, time_ms, until,
 };
 
-const RULES: &str = "groups: [{name: g, rules: [{alert: Watchdog, expr: vector(1)}, {alert: Errors, expr: 'rate(asked_total[30s]) > 0.3'}]}]";
+const RULES: &str = "groups: [{name: g, rules: [{alert: Watchdog, expr: vector(1)}]}]";
 /// Alerts are valid for four times as long.
 const RESEND_DELAY: &str = "--rules.alert.resend-delay=10s";
 
@@ -93,30 +95,6 @@ impl Receivers {
         }
         ends_ms > Some(now_ms())
     }
-
-    fn assert_errors_fire(&self) {
-        assert!(self.has_fired_throughout("Errors"), "{:?}", self.sent("Errors"));
-        assert_eq!(self.notified("Errors", "resolved"), [Value::Null; 0]);
-    }
-
-    fn assert_watchdog_has_ended(&self) {
-        let sent = self.sent("Watchdog");
-        assert!(sent.iter().all(|(_, alert)| time_ms(&alert["endsAt"]) < now_ms()), "{sent:?}");
-    }
-}
-
-/// Starts a cluster in which `Errors` and `Watchdog` fire. The target must be kept.
-async fn start(dir: &Path, receivers: &Receivers) -> (LocalCluster, ScrapeTarget, Vec<String>) {
-    let target = ScrapeTarget::start("").await;
-    let jobs = format!(
-        "scrape_configs: [{{job_name: app, static_configs: [{{targets: ['{}']}}]}}]\n",
-        target.address
-    );
-    let flags = receivers.configure(dir, RULES, &jobs, "");
-    let cluster = LocalCluster::start(dir, &flags).await;
-    receivers.until_received("Errors").await;
-    receivers.until_received("Watchdog").await;
-    (cluster, target, flags)
 }
 
 /// Waits until the list behind the page Alerts has an alarm, and returns its group.
@@ -128,69 +106,6 @@ async fn until_listed(api: &ApiClient, name: &str) -> Value {
         data["alarms"].get(0).cloned().ok_or_else(|| data.to_string())
     })
     .await
-}
-
-/// Returns the name of the process whose gauge is 1.
-async fn the_one<'a>(processes: &[(&'a str, String)], gauge: &str) -> &'a str {
-    until(gauge, async || {
-        for (name, address) in processes {
-            if ApiClient::new(address).get("/metrics").await?.1.contains(&format!("\n{gauge} 1\n")) {
-                return Ok(*name);
-            }
-        }
-        Err("none has it".to_owned())
-    })
-    .await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn survivors_tell_of_a_lost_majority_and_resolve_nothing() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let receivers = Receivers::start().await;
-    let (mut cluster, _target, flags) = start(dir.path(), &receivers).await;
-    let other_ruler = cluster.add_with("other-ruler", "ruler", BinaryRelease::Today, &flags[2..]).await;
-    let other_notifier = cluster.add_with("other", "alertmanager", BinaryRelease::Today, &flags[1..2]).await;
-    let joined_ms = now_ms();
-    until("the group to settle at one ruler", async || {
-        let is_sent_twice =
-            receivers.sent("Errors").iter().filter(|(at_ms, _)| *at_ms > joined_ms).count() >= 2;
-        if is_sent_twice { Ok(()) } else { Err("not yet".to_owned()) }
-    })
-    .await;
-    let rulers = [("ruler", cluster.node("ruler").http.clone()), ("other-ruler", other_ruler)];
-    let notifiers = [("alertmanager", cluster.node("alertmanager").http.clone()), ("other", other_notifier)];
-    let ruler = the_one(&rulers, "norn_ruler_groups_held").await;
-    let notifier = the_one(&notifiers, "norn_alertmanager_notifies").await;
-    for name in ["ingester-0", "ingester-1", ruler, notifier] {
-        cluster.kill(name).await;
-    }
-
-    for alarm in receivers.until_received("NornControlGroupUnavailable").await {
-        let runbook = alarm["annotations"]["runbook_url"].as_str().expect("a link");
-        let page = reqwest::get(runbook).await.expect("a survivor serves it").text().await.expect("text");
-        assert!(page.starts_with("# NornControlGroupUnavailable\n"), "{runbook}: {page}");
-    }
-    until_listed(&cluster.api(), "NornControlGroupUnavailable").await;
-    receivers.assert_errors_fire();
-    receivers.assert_watchdog_has_ended();
-
-    // The ruler takes its group back, and has not seen the outage.
-    cluster.begin_again(ruler);
-    cluster.begin_again("ingester-0");
-    cluster.start_again("ingester-1").await;
-    receivers.until_notified("NornControlGroupUnavailable", "resolved").await;
-    let api = cluster.api();
-    // Until then the rule has found nothing for many evaluations.
-    until("the rate to be back", async || {
-        match api.instant("rate(asked_total[30s]) > 0.5", None).await?.len() {
-            1 => Ok(()),
-            _ => Err("not yet".to_owned()),
-        }
-    })
-    .await;
-    receivers.assert_errors_fire();
-    let (at_ms, alarm) = receivers.sent("NornControlGroupUnavailable").pop().expect("it was sent");
-    assert!(time_ms(&alarm["endsAt"]) <= at_ms, "the ruler has sent the end: {alarm}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -219,19 +134,24 @@ async fn an_ingester_that_stays_down_is_reported_and_its_return_still_helps() {
     doctor("ok    replicas").await;
 
     cluster.stop("ingester-1").await;
-    receivers.until_notified("NornRedundancyLost", "firing").await;
     // On a slow machine the restarts above may have raised it first.
     until("the alarm to name the ingester", async || {
         let sent = format!("{:?}", receivers.sent("NornRedundancyLost"));
         if sent.contains("ingester-1 is down; one more loss would stop") { Ok(()) } else { Err(sent) }
     })
     .await;
+    let alarms = receivers.until_received("NornRedundancyLost").await;
     let (has_passed, text) = doctor("ingester-1 is down").await;
     assert!(has_passed && !text.contains("ok    replicas"), "{text}");
 
     cluster.kill("ingester-0").await;
     let (has_passed, text) = doctor("FAIL  replicas: there is no leader of the control group").await;
     assert!(!has_passed, "{text}");
+    for alarm in alarms {
+        let runbook = alarm["annotations"]["runbook_url"].as_str().expect("a link");
+        let page = reqwest::get(runbook).await.expect("a survivor serves it").text().await.expect("text");
+        assert!(page.starts_with("# NornRedundancyLost\n"), "{runbook}: {page}");
+    }
 
     cluster.start_again("ingester-1").await;
     let back_ms = now_ms();
@@ -241,44 +161,6 @@ async fn an_ingester_that_stays_down_is_reported_and_its_return_still_helps() {
         if found.is_empty() { Err("none yet".to_owned()) } else { Ok(()) }
     })
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn without_a_querier_watchdog_stops_and_other_alerts_stay() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let receivers = Receivers::start().await;
-    let (mut cluster, _target, _) = start(dir.path(), &receivers).await;
-    cluster.kill("querier").await;
-    for alarm in receivers.until_received("NornRulesNotEvaluated").await {
-        assert!(alarm["annotations"]["description"].to_string().contains("no querier is live"), "{alarm}");
-    }
-    receivers.until_notified("Watchdog", "resolved").await;
-    receivers.assert_watchdog_has_ended();
-    receivers.assert_errors_fire();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn without_a_ruler_the_notifier_says_so_and_watchdog_stops() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let receivers = Receivers::start().await;
-    let (mut cluster, _target, _) = start(dir.path(), &receivers).await;
-    cluster.kill("ruler").await;
-    receivers.until_notified("Watchdog", "resolved").await;
-    let alarm = receivers.until_notified("NornRulesNotEvaluated", "firing").await;
-    assert!(alarm["annotations"]["description"].to_string().contains("no ruler is running"), "{alarm}");
-    assert_eq!(receivers.notified("Errors", "resolved"), [Value::Null; 0]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn without_scrapers_a_person_is_told_and_an_empty_rate_resolves_nothing() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let receivers = Receivers::start().await;
-    let (mut cluster, _target, _) = start(dir.path(), &receivers).await;
-    for name in ["scraper-0", "scraper-1"] {
-        cluster.kill(name).await;
-    }
-    receivers.until_received("NornTargetsNotScraped").await;
-    receivers.assert_errors_fire();
 }
 
 #[tokio::test(flavor = "multi_thread")]
