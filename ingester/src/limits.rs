@@ -1,10 +1,18 @@
-//! Series limits, apart from the heads that enforce them: how they reach the logs, and how they are reported.
+//! Limits the series of a shard by their number, and by the memory of its ingesters.
 //!
-//! 1. The control leader puts the limits of its configuration into the control state (a duty in the crate `control`).
-//! 2. [`limiter`] puts a shard's share of them into its log; the head refuses new series from there on.
-//! 3. [`memory`] closes all shards here to new series while the heads are at their memory limit.
-//! 4. [`series_use`] tracks the number of series per value of the limited label, and explains refusals to senders.
-//! 5. [`room`] says how short of memory the heads are, and [`screen`] refuses by that before the log.
+//! All replicas of a shard must accept the same samples, but each measures a different amount of memory. So samples are refused
+//! in one of two places.
+//!
+//! **When an entry is applied**, by limits that are in the log themselves:
+//!
+//! 1. The control leader puts the configured limits into the control state, and [`memory`] reports there that a node's heads are full.
+//! 2. [`limiter`] copies both into the log of each shard. From that entry on, every replica's head refuses the same new series.
+//! 3. [`series_use`] tells the senders why, and shows who has how many series.
+//!
+//! **Before a batch reaches the log**, by what the leader measures at that moment:
+//!
+//! 1. [`room`] says how short of memory the heads are, and which metrics have grown most.
+//! 2. [`screen`] takes out of the batch what does not fit. Followers never see that part, so they need not agree.
 
 pub(crate) mod limiter;
 pub(crate) mod memory;

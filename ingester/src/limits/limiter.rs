@@ -13,7 +13,7 @@ use crate::shard::command::ShardCommand;
 use crate::shard::replica::ShardReplica;
 
 /// How often the limits are compared.
-const ROUND: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until shutdown.
 pub(crate) async fn run(
@@ -24,18 +24,20 @@ pub(crate) async fn run(
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
-            () = replica.group.ticks().next(ROUND) => {}
+            () = replica.group.ticks().next(CHECK_INTERVAL) => {}
         }
         if replica.group.is_leader()
-            && let Err(error) = follow(&replica, &feed).await
+            && let Err(error) = commit_changed_limits(&replica, &feed).await
         {
             debug!(shard = %replica.shard, %error, "cannot commit series limits; retrying");
         }
     }
 }
 
-async fn follow(replica: &ShardReplica, feed: &ControlFeed) -> Result<(), ConsensusError> {
+/// Writes the shard's limits into its log, unless they are in force there already.
+async fn commit_changed_limits(replica: &ShardReplica, feed: &ControlFeed) -> Result<(), ConsensusError> {
     let state = feed.state();
+    // A replica of an older release would stop at the entry.
     if state.level < ClusterLevel::SERIES_LIMITS {
         return Ok(());
     }
@@ -49,7 +51,8 @@ async fn follow(replica: &ShardReplica, feed: &ControlFeed) -> Result<(), Consen
         return Ok(());
     }
     let before = replica.limits();
-    if (limits.is_full, &limits.limits) != (before.is_full, &before.limits) {
+    // The shard's share also changes with each split, which is not worth a line in the log.
+    if limits.is_full != before.is_full || limits.limits != before.limits {
         info!(shard = %replica.shard, is_full = limits.is_full, "series limits changed");
     }
     let stamp_ms = replica.group.now_ms().await?;

@@ -21,9 +21,9 @@ use super::room::{HEAD_LABEL_BYTES_MAX, HeadsRoom};
 use crate::shard::HostedShards;
 
 /// How often the heads are measured: at a million new series per second they would grow by a gigabyte meanwhile.
-const ROUND: Duration = Duration::from_millis(500);
+const MEASURE_INTERVAL: Duration = Duration::from_millis(500);
 /// The percentage of the memory limit below which new series are accepted again.
-const ROOM_PERCENT: u64 = 95;
+const REOPEN_PERCENT: u64 = 95;
 
 /// Measures the heads of this node.
 pub(crate) struct HeadsMemory {
@@ -41,24 +41,25 @@ impl HeadsMemory {
     /// Runs until shutdown.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
         self.metrics.set_heads_max(self.bytes_max);
-        let mut check = self.session.alarm_check(Alarm::SamplesDropped, Duration::ZERO);
+        let mut alarm = self.session.alarm_check(Alarm::SamplesDropped, Duration::ZERO);
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = self.ticks.next(ROUND) => {}
+                () = self.ticks.next(MEASURE_INTERVAL) => {}
             }
             let bytes = self.shards.heads_bytes();
-            check.report(self.room.recent_refusal());
+            alarm.report(self.room.recent_refusal());
             self.metrics.set_heads(bytes);
-            self.report(bytes).await;
+            self.report_fullness(bytes).await;
         }
     }
 
     /// Reports whether the heads are full, if the control state says otherwise.
-    async fn report(&self, bytes: u64) {
+    async fn report_fullness(&self, bytes: u64) {
         let state = self.feed.state();
         let Some(membership) = self.session.membership() else { return };
         let Some(member) = state.members.get(&membership.node) else { return };
+        // Labels are limited for each head, since each becomes a block with its own index.
         let label_bytes = self.shards.list().iter().map(|replica| replica.label_bytes()).max().unwrap_or(0);
         let full = is_full(bytes, self.bytes_max, member.heads_full)
             || is_full(label_bytes, HEAD_LABEL_BYTES_MAX, member.heads_full);
@@ -83,8 +84,10 @@ impl HeadsMemory {
     }
 }
 
+/// Full heads must shrink some way below the limit, or each series that ends would open and close all shards again.
 fn is_full(bytes: u64, bytes_max: u64, was_full: bool) -> bool {
-    bytes >= if was_full { bytes_max / 100 * ROOM_PERCENT } else { bytes_max }
+    let threshold_bytes = if was_full { bytes_max / 100 * REOPEN_PERCENT } else { bytes_max };
+    bytes >= threshold_bytes
 }
 
 #[cfg(test)]

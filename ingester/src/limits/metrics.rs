@@ -1,7 +1,7 @@
 //! Metrics of series limits. Values of the limited label become metric labels, so only those above half of their limit are
 //! exported.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -14,10 +14,16 @@ use prometheus_client::metrics::gauge::Gauge;
 const REFUSED_VALUES_MAX: usize = 1000;
 
 /// A value of the limited label; both are empty for all series together.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, EncodeLabelSet)]
 pub(crate) struct LimitedValue {
     pub(crate) label: String,
     pub(crate) value: String,
+}
+
+/// How many series a value has in the shards that this node leads, and how many it may have in the cluster.
+pub(super) struct SeriesAndLimit {
+    pub(super) series: u64,
+    pub(super) series_max: u64,
 }
 
 service::metrics! {
@@ -41,29 +47,28 @@ service::metrics! {
 }
 
 impl LimitMetrics {
-    /// Shows these values with their series and limits, and no others.
-    pub(crate) fn show(&self, values: Vec<(LimitedValue, u64, u64)>) {
+    /// Exports the gauges of these values, and removes those of all others.
+    pub(super) fn export_only(&self, values: BTreeMap<LimitedValue, SeriesAndLimit>) {
         let mut exported = self.exported.lock();
-        let now: BTreeSet<LimitedValue> = values.iter().map(|(value, ..)| value.clone()).collect();
-        for gone in exported.difference(&now) {
+        for gone in exported.iter().filter(|value| !values.contains_key(value)) {
             self.series.remove(gone);
             self.series_max.remove(gone);
         }
-        for (value, series, max) in values {
-            self.series.get_or_create(&value).set(series as i64);
-            self.series_max.get_or_create(&value).set(i64::try_from(max).unwrap_or(i64::MAX));
+        for (value, usage) in &values {
+            self.series.get_or_create(value).set(usage.series as i64);
+            self.series_max.get_or_create(value).set(i64::try_from(usage.series_max).unwrap_or(i64::MAX));
         }
-        *exported = now;
+        *exported = values.into_keys().collect();
     }
 
-    /// Counts samples that were refused.
-    pub(crate) fn refused(&self, value: LimitedValue, samples: u64) {
+    /// Counts refused samples, unless [`REFUSED_VALUES_MAX`] other values have a counter already.
+    pub(super) fn count_refused(&self, value: &LimitedValue, samples: u64) {
         let mut counted = self.counted.lock();
         if counted.len() < REFUSED_VALUES_MAX {
             counted.insert(value.clone());
         }
-        if counted.contains(&value) {
-            self.refused.get_or_create(&value).inc_by(samples);
+        if counted.contains(value) {
+            self.refused.get_or_create(value).inc_by(samples);
         }
     }
 

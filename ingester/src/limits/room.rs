@@ -19,9 +19,9 @@ use crate::shard::replica::ShardReplica;
 pub(super) const HEAD_LABEL_BYTES_MAX: u64 = 384 << 20;
 /// From this percentage of the memory limit or of that size on, the rest is kept for the metrics that did not grow much.
 const NEAR_PERCENT: u64 = 90;
-/// Histograms may take heads beyond their limit by one in this many bytes,
-const OVERSHOOT_PART: u64 = 5;
-/// and at least by this much: small heads pass their limit by more than that before they are reported as full.
+/// Histograms may take heads beyond their limit by a fifth.
+const OVERSHOOT_DIVISOR: u64 = 5;
+/// The least that heads may exceed their limit by. Small ones pass it by more than a fifth before they are reported as full.
 const OVERSHOOT_BYTES_MIN: u64 = 16 << 20;
 /// Main and late heads together take no new series or buckets from this percentage of the ceiling for samples on.
 const COMBINED_PERCENT: u64 = 85;
@@ -29,10 +29,10 @@ const COMBINED_PERCENT: u64 = 85;
 const GROWTH_PERCENT_MIN: u64 = 20;
 /// How long a series counts as new.
 const GROWTH_SPAN_MS: i64 = 3_600_000;
-/// An old series has its first remaining sample within this time after a drop.
+/// The longest usual pause between two samples of a series.
 const SAMPLE_GAP_MS_MAX: i64 = 300_000;
 /// How long the causes of one head are reused.
-const CENSUS_INTERVAL: Duration = Duration::from_secs(1);
+const CAUSES_AGE_MAX: Duration = Duration::from_secs(1);
 /// For how long after its last refusal a cause counts as going on.
 const REFUSAL_HOLD: Duration = Duration::from_secs(60);
 
@@ -62,7 +62,7 @@ pub(crate) struct HeadsRoom {
 
 /// The metrics that grew most in one head.
 struct GrowthCauses {
-    examined: Instant,
+    found_at: Instant,
     metrics: Arc<[MetricGrowth]>,
 }
 
@@ -81,48 +81,51 @@ impl HeadsRoom {
     /// Returns the pressure on a shard. Takes no lock of a head.
     pub(crate) fn pressure(&self, replica: &ShardReplica) -> HeadsPressure {
         let heads_bytes = self.shards.heads_bytes();
-        let of_node = node_pressure(heads_bytes, self.bytes_max, self.ceiling_bytes)
+        let own_pressure = node_pressure(heads_bytes, self.bytes_max, self.ceiling_bytes)
             .max(combined_pressure(heads_bytes + self.shards.late_bytes(), self.ceiling_bytes));
         // The full node may be a follower's. All of its heads have grown as their leaders' have since it became full.
-        let of_followers = match replica.bytes_when_full() {
+        let follower_pressure = match replica.bytes_when_full() {
             Some(bytes) => self.follower_pressure(replica.head_bytes(), bytes),
             None => HeadsPressure::None,
         };
-        of_node.max(of_followers).max(label_pressure(replica.label_bytes()))
+        own_pressure.max(follower_pressure).max(label_pressure(replica.label_bytes()))
     }
 
     /// Returns the pressure on a full node, by how much one of its heads has grown since it became full.
     fn follower_pressure(&self, bytes: u64, bytes_when_full: u64) -> HeadsPressure {
         // Its limits are taken to be in the same proportion as those here.
-        let scaled =
+        let scaled_ceiling_bytes =
             u128::from(bytes_when_full) * u128::from(self.ceiling_bytes) / u128::from(self.bytes_max.max(1));
         let histogram_ceiling_bytes = with_overshoot(bytes_when_full);
-        let ceiling_bytes =
-            u64::try_from(scaled).unwrap_or(u64::MAX).max(with_overshoot(histogram_ceiling_bytes));
+        // For a small head the proportion would put the ceiling for samples below that for histograms.
+        let ceiling_bytes = u64::try_from(scaled_ceiling_bytes)
+            .unwrap_or(u64::MAX)
+            .max(with_overshoot(histogram_ceiling_bytes));
         node_pressure(bytes, bytes_when_full, ceiling_bytes).max(HeadsPressure::Near)
     }
 
     /// Returns the metrics that grew most in a shard's head.
     pub(crate) fn causes(&self, replica: &ShardReplica) -> Arc<[MetricGrowth]> {
         let mut earlier = None;
-        if let Some(known) = self.causes.lock().get(&replica.shard) {
-            if known.examined.elapsed() < CENSUS_INTERVAL {
-                return known.metrics.clone();
+        if let Some(cached) = self.causes.lock().get(&replica.shard) {
+            if cached.found_at.elapsed() < CAUSES_AGE_MAX {
+                return cached.metrics.clone();
             }
-            earlier = Some(known.metrics.clone());
+            earlier = Some(cached.metrics.clone());
         }
-        let grown = examine(&replica.head());
+        // This reads the whole head, so the lock that all shards share is not held meanwhile.
+        let grown = find_grown_metrics(&replica.head());
         let metrics = match earlier {
             // An explosion that is refused adds no series, so after an hour it would no longer look like growth.
             Some(earlier) if grown.is_empty() && self.recent_refusal().is_some() => earlier,
             _ => grown.into(),
         };
-        let causes = GrowthCauses { examined: Instant::now(), metrics: metrics.clone() };
+        let causes = GrowthCauses { found_at: Instant::now(), metrics: metrics.clone() };
         self.causes.lock().insert(replica.shard, causes);
         metrics
     }
 
-    /// Records that something was refused for lack of memory.
+    /// Records that something was refused for lack of memory. This raises `NornSamplesDropped` with `reason` as its text.
     pub(crate) fn note_refusal(&self, reason: &str) {
         *self.refusal.lock() = Some((Instant::now(), reason.to_owned()));
     }
@@ -134,12 +137,14 @@ impl HeadsRoom {
     }
 }
 
-fn examine(head: &Head) -> Vec<MetricGrowth> {
+/// Returns the metrics whose new series take a large share of a head.
+fn find_grown_metrics(head: &Head) -> Vec<MetricGrowth> {
     let stats = head.stats();
     let recent_ms = stats.max_ms.unwrap_or(TimestampMs::MIN).saturating_sub(GROWTH_SPAN_MS);
+    // When a window is dropped, every old series seems to begin right after it. Those are not new.
     let since_ms = recent_ms.max(stats.dropped_until_ms.saturating_add(SAMPLE_GAP_MS_MAX));
     let mut grown = head.growth_since(since_ms, GROWTH_PERCENT_MIN);
-    // Alerts on new targets need it.
+    // `up` is never blamed, since alerts on new targets need it.
     grown.retain(|growth| growth.metric != "up");
     grown
 }
@@ -180,7 +185,7 @@ fn label_pressure(label_bytes: u64) -> HeadsPressure {
 }
 
 fn with_overshoot(bytes: u64) -> u64 {
-    bytes.saturating_add((bytes / OVERSHOOT_PART).max(OVERSHOOT_BYTES_MIN))
+    bytes.saturating_add((bytes / OVERSHOOT_DIVISOR).max(OVERSHOOT_BYTES_MIN))
 }
 
 #[cfg(test)]

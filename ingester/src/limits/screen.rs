@@ -18,7 +18,7 @@ use storage::LIMIT_REFUSALS_MAX;
 
 use super::metrics::{LimitMetrics, LimitedValue};
 use super::room::{HeadsPressure, HeadsRoom};
-use super::series_use::{FULL_HEADS_REASON, counted_series};
+use super::series_use::{FULL_HEADS_REASON, declared_index_per_sample};
 use crate::shard::replica::ShardReplica;
 
 /// How much of a name a reason or a metric shows.
@@ -41,15 +41,16 @@ pub(crate) struct ScreenedOut {
 
 /// Why a new series is refused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum SeriesVerdict<'a> {
-    /// With its metric.
+enum SeriesRefusal<'a> {
+    /// Its labels are too large. Holds the name of its metric.
     LargeLabels(&'a str),
-    /// With the position of its metric among the causes.
+    /// Memory is short, and its metric is a cause. Holds the index among [`HeadsRoom::causes`].
     GrewMost(usize),
+    /// There is no memory for any new series.
     NoMemory,
 }
 
-impl SeriesVerdict<'_> {
+impl SeriesRefusal<'_> {
     fn kind(self) -> RefusalKind {
         match self {
             Self::LargeLabels(_) => RefusalKind::OverLimit,
@@ -73,7 +74,8 @@ impl BatchScreen {
             return Ok(());
         }
         self.metrics.deferred.inc();
-        Err(AppendError::NoRoom(format!("{}; retry later", self.ceiling_reason(replica, "samples"))))
+        let reason = self.raise_ceiling_alarm(replica, "samples");
+        Err(AppendError::NoRoom(format!("{reason}; retry later")))
     }
 
     /// Returns what remains of a batch, if something has to be taken out.
@@ -83,33 +85,33 @@ impl BatchScreen {
         pressure: HeadsPressure,
         batch: &AppendBatch,
     ) -> Option<(Bytes, ScreenedOut)> {
-        // Any other batch without samples declares series that a split has moved here: they are not new.
+        // Unless it is a reservation, a batch without samples declares series that a split has moved here. They are not new.
         if batch.samples().is_empty() && !batch.is_reservation() {
             return None;
         }
-        let is_short = pressure >= HeadsPressure::Near && !batch.declared().is_empty();
-        let causes = if is_short { self.room.causes(replica) } else { Arc::default() };
-        let verdicts = self.judge_series(replica, pressure, &causes, batch);
+        let needs_causes = pressure >= HeadsPressure::Near && !batch.declared().is_empty();
+        let causes = if needs_causes { self.room.causes(replica) } else { Arc::default() };
+        let refusals = self.find_refused_series(replica, pressure, &causes, batch);
         let is_at_ceiling = pressure >= HeadsPressure::HistogramCeiling;
-        // Deferring their batches instead would hold up all other samples of their senders.
+        // Histograms that gain buckets are taken out, since deferring their batches would hold up all other samples of their senders.
         let widening = if is_at_ceiling { replica.head().find_widening(batch) } else { BTreeSet::new() };
-        if widening.is_empty() && verdicts.iter().all(Option::is_none) {
+        if widening.is_empty() && refusals.iter().all(Option::is_none) {
             return None;
         }
-        let mut counts = BTreeMap::<SeriesVerdict<'_>, u64>::new();
-        for verdict in counted_series(batch).into_iter().filter_map(|index| verdicts[index]) {
-            *counts.entry(verdict).or_default() += 1;
+        let mut refused_samples = BTreeMap::<SeriesRefusal<'_>, u64>::new();
+        for refusal in declared_index_per_sample(batch).into_iter().filter_map(|index| refusals[index]) {
+            *refused_samples.entry(refusal).or_default() += 1;
         }
         let mut reasons = Vec::new();
-        for (verdict, samples) in counts {
-            reasons.push(self.report(verdict, &causes, samples));
+        for (refusal, samples) in refused_samples {
+            reasons.push(self.report_refusal(refusal, &causes, samples));
         }
         if !widening.is_empty() {
-            let reason = self.ceiling_reason(replica, "native histograms that gain buckets");
-            reasons.push(self.count("", reason, widening.len() as u64));
+            let reason = self.raise_ceiling_alarm(replica, "native histograms that gain buckets");
+            reasons.push(self.count_refused("", reason, widening.len() as u64));
         }
         reasons.truncate(LIMIT_REFUSALS_MAX);
-        let kinds: Vec<_> = verdicts.iter().map(|verdict| verdict.map(SeriesVerdict::kind)).collect();
+        let kinds: Vec<_> = refusals.iter().map(|refusal| refusal.map(SeriesRefusal::kind)).collect();
         let (rest, screened) = ScreenedBatch::new(batch, &kinds, |wide| {
             widening.contains(&wide.position).then_some(RefusalKind::HeadsFull)
         });
@@ -117,68 +119,76 @@ impl BatchScreen {
     }
 
     /// Returns for each declared series why it is refused. Series that the head has go on.
-    fn judge_series<'a>(
+    fn find_refused_series<'a>(
         &self,
         replica: &ShardReplica,
         pressure: HeadsPressure,
         causes: &[MetricGrowth],
         batch: &'a AppendBatch,
-    ) -> Vec<Option<SeriesVerdict<'a>>> {
+    ) -> Vec<Option<SeriesRefusal<'a>>> {
         let is_full = replica.limits().is_full;
-        let mut verdicts = Vec::with_capacity(batch.declared().len());
+        let mut refusals = Vec::with_capacity(batch.declared().len());
         for labels in batch.declared() {
-            let verdict = if labels.as_bytes().len() > self.labels_bytes_max {
-                Some(SeriesVerdict::LargeLabels(labels.get(METRIC_NAME)))
+            let refusal = if labels.as_bytes().len() > self.labels_bytes_max {
+                Some(SeriesRefusal::LargeLabels(labels.get(METRIC_NAME)))
             } else if let Some(cause) = causes.iter().position(|cause| is_part_of(labels, cause)) {
-                Some(SeriesVerdict::GrewMost(cause))
+                Some(SeriesRefusal::GrewMost(cause))
             } else if is_full {
-                // Apply would refuse them too, but their labels would fill the log. It still has room for some `up`.
-                (labels.get(METRIC_NAME) != "up").then_some(SeriesVerdict::NoMemory)
+                // The head would refuse them too, but their labels would fill the log first. It keeps some room for `up`.
+                (labels.get(METRIC_NAME) != "up").then_some(SeriesRefusal::NoMemory)
             } else {
                 // The report of full heads takes a second to reach the log.
-                (pressure >= HeadsPressure::SeriesCeiling).then_some(SeriesVerdict::NoMemory)
+                (pressure >= HeadsPressure::SeriesCeiling).then_some(SeriesRefusal::NoMemory)
             };
-            verdicts.push(verdict.filter(|_| !replica.head().has_series(labels)));
+            // The head is asked last, so that the usual batch needs no lookup.
+            refusals.push(refusal.filter(|_| !replica.head().has_series(labels)));
         }
-        verdicts
+        refusals
     }
 
-    /// Counts the samples of a verdict, and returns its reason.
-    fn report(&self, verdict: SeriesVerdict<'_>, causes: &[MetricGrowth], samples: u64) -> LimitRefusal {
-        match verdict {
-            SeriesVerdict::LargeLabels(metric) => {
+    /// Counts refused samples, and returns the reason for their sender. A metric that grew most is also named in the alarm.
+    fn report_refusal(
+        &self,
+        refusal: SeriesRefusal<'_>,
+        causes: &[MetricGrowth],
+        samples: u64,
+    ) -> LimitRefusal {
+        match refusal {
+            SeriesRefusal::LargeLabels(metric) => {
                 let reason = format!(
                     "a series of {} has labels of more than the {} bytes that norn.storage.series_labels_size allows",
                     shorten(metric),
                     self.labels_bytes_max
                 );
-                self.count(metric, reason, samples)
+                self.count_refused(metric, reason, samples)
             }
-            SeriesVerdict::GrewMost(cause) => {
+            SeriesRefusal::GrewMost(cause) => {
                 let reason = format!(
                     "an ingester is close to its head memory limit, so the metric that grew most gets no new series: {}",
-                    describe(&causes[cause])
+                    describe_growth(&causes[cause])
                 );
                 self.room.note_refusal(&with_remedy(&reason, Some(&causes[cause])));
-                self.count(&causes[cause].metric, reason, samples)
+                self.count_refused(&causes[cause].metric, reason, samples)
             }
-            SeriesVerdict::NoMemory => self.count("", FULL_HEADS_REASON.to_owned(), samples),
+            SeriesRefusal::NoMemory => self.count_refused("", FULL_HEADS_REASON.to_owned(), samples),
         }
     }
 
     /// Counts refused samples of a metric, or of any if its name is empty.
-    fn count(&self, metric: &str, reason: String, samples: u64) -> LimitRefusal {
+    fn count_refused(&self, metric: &str, reason: String, samples: u64) -> LimitRefusal {
         let label = if metric.is_empty() { "" } else { METRIC_NAME };
         let limited = LimitedValue { label: label.to_owned(), value: shorten(metric).to_owned() };
-        self.metrics.refused(limited.clone(), samples);
+        self.metrics.count_refused(&limited, samples);
         LimitRefusal { label: limited.label, value: limited.value, reason }
     }
 
-    /// Returns why a shard takes none of a kind of samples, and notes it for the alarm.
-    fn ceiling_reason(&self, replica: &ShardReplica, refused: &str) -> String {
+    /// Raises the alarm that a shard takes none of a kind of samples, and returns the reason for their sender.
+    fn raise_ceiling_alarm(&self, replica: &ShardReplica, refused: &str) -> String {
         let causes = self.room.causes(replica);
-        let cause =
-            causes.first().map(|cause| format!("; grew most: {}", describe(cause))).unwrap_or_default();
+        let cause = causes
+            .first()
+            .map(|cause| format!("; grew most: {}", describe_growth(cause)))
+            .unwrap_or_default();
         let reason = format!(
             "an ingester is far above its head memory limit, so shard {} takes no {refused} until a block has freed memory{cause}",
             replica.shard
@@ -192,7 +202,7 @@ fn is_part_of(labels: &LabelSet, cause: &MetricGrowth) -> bool {
     labels.get(METRIC_NAME) == cause.metric && labels.get("job") == cause.job
 }
 
-fn describe(cause: &MetricGrowth) -> String {
+fn describe_growth(cause: &MetricGrowth) -> String {
     let job = quote(shorten(&cause.job));
     format!("{}{{job={job}}} {} %, by {}", shorten(&cause.metric), cause.percent, shorten(&cause.label))
 }

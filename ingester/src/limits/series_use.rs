@@ -1,8 +1,8 @@
-//! Tracks the series per value of the limited label: how many, how fast they grow, and what they are. Used for metrics, the
-//! page, and senders whose series are refused.
+//! Tracks the series of each value of the limited label, such as each namespace: how many there are, how fast they grow, and of which
+//! metrics. This feeds Norn's metrics, the web page, and the reasons given to senders whose series are refused.
 //!
-//! Counts come from the heads' own postings, less the series that have ended. The limits go by the same,
-//! so what is shown is what is counted. Every replica remembers counts of the last hour; a new leader therefore knows how a team grew.
+//! Series are counted as the limits count them: from a head's postings, less those that have ended. Followers count too, so that
+//! a new leader knows the growth of the last hour.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::fmt::Write as _;
@@ -23,14 +23,13 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::metrics::{LimitMetrics, LimitedValue};
+use super::metrics::{LimitMetrics, LimitedValue, SeriesAndLimit};
 use crate::shard::HostedShards;
-use crate::shard::replica::ShardReplica;
 
 /// How often the heads' series are counted.
-const ROUND: Duration = Duration::from_secs(10);
+const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before they are counted again on demand.
-const WAKE_PAUSE: Duration = Duration::from_secs(1);
+const RECOUNT_PAUSE: Duration = Duration::from_secs(1);
 /// How far back growth is reported.
 const HISTORY: Duration = Duration::from_secs(3600);
 /// The time between two remembered counts.
@@ -38,7 +37,7 @@ const HISTORY_STEP: Duration = Duration::from_secs(300);
 /// How many values are counted, those with the most series.
 const VALUES_MAX: usize = 1000;
 /// How many values get a breakdown of their series, those with the most series.
-const MAKEUPS_MAX: usize = 20;
+const BREAKDOWNS_MAX: usize = 20;
 /// Why full heads refused new series.
 pub(super) const FULL_HEADS_REASON: &str =
     "an ingester reached its head memory limit: no series can be added";
@@ -49,9 +48,9 @@ const WIDE_HISTOGRAM_REASON: &str = "an ingester reached its head memory limit: 
 pub(crate) struct SeriesUse {
     shards: Arc<HostedShards>,
     metrics: LimitMetrics,
-    known: Mutex<BTreeMap<ShardId, ShardUse>>,
-    /// Signals a request for data that is not known yet.
-    wake: Notify,
+    by_shard: Mutex<BTreeMap<ShardId, ShardUse>>,
+    /// Asks for a count before the interval is over.
+    recount: Notify,
 }
 
 /// The series counts of one shard.
@@ -62,12 +61,20 @@ struct ShardUse {
     /// Counts by value, the latest last.
     history: VecDeque<(Instant, HashMap<String, u64>)>,
     /// Breakdowns for the values above half of their limit.
-    makeups: HashMap<String, SeriesBreakdown>,
+    breakdowns: HashMap<String, SeriesBreakdown>,
+}
+
+/// The series of one head at one moment.
+struct HeadCounts {
+    total: u64,
+    by_value: Vec<NameCount>,
+    /// Only for values above half of their limit.
+    breakdowns: HashMap<String, SeriesBreakdown>,
 }
 
 impl SeriesUse {
     pub(crate) fn new(shards: Arc<HostedShards>, metrics: LimitMetrics) -> Arc<Self> {
-        Arc::new(Self { shards, metrics, known: Mutex::default(), wake: Notify::new() })
+        Arc::new(Self { shards, metrics, by_shard: Mutex::default(), recount: Notify::new() })
     }
 
     /// Runs until shutdown.
@@ -76,52 +83,44 @@ impl SeriesUse {
         shutdown: CancellationToken,
     ) -> Result<(), crate::IngesterError> {
         loop {
-            let replicas = self.shards.list();
-            self.known.lock().retain(|shard, _| replicas.iter().any(|replica| replica.shard == *shard));
-            let mut exported = BTreeMap::new();
-            for replica in replicas {
-                self.look(&replica, &mut exported).await;
-            }
-            self.metrics
-                .show(exported.into_iter().map(|(value, (series, max))| (value, series, max)).collect());
+            self.count_all_heads().await;
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = tokio::time::sleep(ROUND) => {}
-                () = self.wake.notified() => tokio::time::sleep(WAKE_PAUSE).await,
+                () = tokio::time::sleep(COUNT_INTERVAL) => {}
+                () = self.recount.notified() => tokio::time::sleep(RECOUNT_PAUSE).await,
             }
         }
     }
 
-    /// Counts the series of one head, and adds what a leader shows.
-    async fn look(&self, replica: &ShardReplica, exported: &mut BTreeMap<LimitedValue, (u64, u64)>) {
-        let limits = replica.limits();
-        let head = replica.head();
-        let of_shard = Arc::clone(&limits);
-        let looked = service::blocking(move || look_at(&head, &of_shard)).await;
-        // A panic has been logged; the other shards continue.
-        let Ok((total, counts, makeups)) = looked else { return };
-        if replica.group.is_leader() {
-            let label = &limits.limits.label;
-            let of_value = |count: &NameCount| {
-                let value = LimitedValue { label: label.clone(), value: count.name.clone() };
-                (value, count.series, limits.limits.for_value(&count.name))
-            };
-            let all =
-                (LimitedValue { label: String::new(), value: String::new() }, total, limits.limits.total);
-            for (value, series, max) in counts.iter().map(of_value).chain([all]) {
-                if is_above_half(series, max, &limits) {
-                    let entry = exported.entry(value).or_insert((0, max));
-                    entry.0 += series;
-                }
+    async fn count_all_heads(&self) {
+        let replicas = self.shards.list();
+        self.by_shard.lock().retain(|shard, _| replicas.iter().any(|replica| replica.shard == *shard));
+        let mut exported = BTreeMap::new();
+        for replica in replicas {
+            let limits = replica.limits();
+            let head = replica.head();
+            let thread_limits = Arc::clone(&limits);
+            let counts = service::blocking(move || HeadCounts::from_head(&head, &thread_limits)).await;
+            // A panic has been logged; the other shards continue.
+            let Ok(counts) = counts else { continue };
+            // Only leaders export, so that a sum over all ingesters has each series once.
+            if replica.group.is_leader() {
+                counts.add_to_exported(&limits, &mut exported);
             }
+            self.store_counts(replica.shard, &limits.limits.label, counts);
         }
-        let mut known = self.known.lock();
-        let known = known.entry(replica.shard).or_default();
-        if known.label != limits.limits.label {
-            *known = ShardUse { label: limits.limits.label.clone(), ..ShardUse::default() };
+        self.metrics.export_only(exported);
+    }
+
+    fn store_counts(&self, shard: ShardId, label: &str, counts: HeadCounts) {
+        let mut by_shard = self.by_shard.lock();
+        let usage = by_shard.entry(shard).or_default();
+        // The history of another label's values says nothing about these.
+        if usage.label != label {
+            *usage = ShardUse { label: label.to_owned(), ..ShardUse::default() };
         }
-        known.makeups = makeups;
-        known.remember(counts, Instant::now());
+        usage.breakdowns = counts.breakdowns;
+        usage.remember(counts.by_value, Instant::now());
     }
 
     /// Says why series of a batch were refused, and counts their samples.
@@ -135,44 +134,47 @@ impl SeriesUse {
         };
         let limits = replica.limits();
         let label = &limits.limits.label;
-        let mut general = general_reason(&limits, replica.head().counted_series());
+        let mut shard_reason = explain_closed_shard(&limits, replica.head().counted_series());
+        let is_by_value = shard_reason.is_none() && !label.is_empty();
+        // The empty value stands for all samples that no single value's limit has refused.
         let mut refused = BTreeMap::<&str, u64>::new();
-        for index in counted_series(&batch) {
+        for index in declared_index_per_sample(&batch) {
+            // The head gives a refused series no reference.
             if outcome.declared_refs.get(index) == Some(&None) {
-                let is_by_value = general.is_none() && !label.is_empty();
-                let labels = &batch.declared()[index];
-                *refused.entry(if is_by_value { labels.get(label) } else { "" }).or_default() += 1;
+                let value = if is_by_value { batch.declared()[index].get(label) } else { "" };
+                *refused.entry(value).or_default() += 1;
             }
         }
         // The other samples belong to existing series, of which only full heads refuse any.
         let histograms = outcome.over_limit.saturating_sub(refused.values().sum::<u64>());
         if histograms > 0 {
             *refused.entry("").or_default() += histograms;
-            general = Some(WIDE_HISTOGRAM_REASON.to_owned());
+            shard_reason = Some(WIDE_HISTOGRAM_REASON.to_owned());
         }
-        let refusal = |(value, samples): (&str, u64)| {
+        let mut refusals = Vec::new();
+        for (value, samples) in refused.into_iter().take(LIMIT_REFUSALS_MAX) {
             let label = if value.is_empty() { String::new() } else { label.clone() };
             let limited = LimitedValue { label, value: value.to_owned() };
-            self.metrics.refused(limited.clone(), samples);
-            let reason = match &general {
+            self.metrics.count_refused(&limited, samples);
+            let reason = match &shard_reason {
                 Some(reason) => reason.clone(),
                 None if value.is_empty() => "per-shard series limit reached".to_owned(),
-                None => self.reason(shard, &limits, value),
+                None => self.explain_value_limit(shard, &limits, value),
             };
-            LimitRefusal { label: limited.label, value: limited.value, reason }
-        };
-        refused.into_iter().map(refusal).take(LIMIT_REFUSALS_MAX).collect()
+            refusals.push(LimitRefusal { label: limited.label, value: limited.value, reason });
+        }
+        refusals
     }
 
     /// Says that a value is at its limit, and what most of its series are.
-    fn reason(&self, shard: ShardId, limits: &ShardLimits, value: &str) -> String {
+    fn explain_value_limit(&self, shard: ShardId, limits: &ShardLimits, value: &str) -> String {
         let label = &limits.limits.label;
         let max = limits.limits.for_value(value);
         let mut text = format!("{label}={} has {max} series, its limit", quote(value));
-        let known = self.known.lock();
-        match known.get(&shard).and_then(|known| known.makeups.get(value)) {
-            Some(makeup) => describe(makeup, label, &mut text),
-            None => self.wake.notify_one(),
+        match self.by_shard.lock().get(&shard).and_then(|usage| usage.breakdowns.get(value)) {
+            Some(breakdown) => append_breakdown(breakdown, label, &mut text),
+            // A breakdown takes too long for the write path. The sender's next refusals will have it.
+            None => self.recount.notify_one(),
         }
         text
     }
@@ -185,36 +187,29 @@ impl SeriesUse {
         let series = head.counted_series();
         let is_total_reached = is_at_total(&limits, series);
         let now = Instant::now();
-        let value = |(index, count): (usize, NameCount)| {
-            let makeup = if index < MAKEUPS_MAX {
+        let mut values = Vec::with_capacity(counts.len());
+        for (rank, count) in counts.into_iter().enumerate() {
+            let breakdown = if rank < BREAKDOWNS_MAX {
                 head.makeup(&label, &count.name)
             } else {
                 SeriesBreakdown::default()
             };
-            let part = limits.part(limits.limits.for_value(&count.name));
-            let (before, since) = self
-                .known
-                .lock()
-                .get(&shard)
-                .and_then(|known| known.before(&count.name, now))
-                .unwrap_or_default();
-            ValueUse {
+            let shard_max = limits.part(limits.limits.for_value(&count.name));
+            let is_at_own_limit = shard_max > 0 && count.series >= shard_max;
+            let oldest =
+                self.by_shard.lock().get(&shard).and_then(|usage| usage.oldest_count(&count.name, now));
+            let (earlier_series, age) = oldest.unwrap_or_default();
+            values.push(ValueUse {
                 series: count.series,
-                refuses: limits.is_full || is_total_reached || (part > 0 && count.series >= part),
-                grown: if since.is_zero() { 0 } else { count.series as i64 - before as i64 },
-                grown_seconds: since.as_secs(),
-                metrics: to_wire(makeup.metrics),
-                labels: to_wire(makeup.labels),
+                refuses: limits.is_full || is_total_reached || is_at_own_limit,
+                grown: if age.is_zero() { 0 } else { count.series as i64 - earlier_series as i64 },
+                grown_seconds: age.as_secs(),
+                metrics: to_wire(breakdown.metrics),
+                labels: to_wire(breakdown.labels),
                 value: count.name,
-            }
-        };
-        LimitUseResponse {
-            series,
-            is_total_reached,
-            values: counts.into_iter().enumerate().map(|(index, count)| value((index, count))).collect(),
-            label: label.clone(),
-            served: Vec::new(),
+            });
         }
+        LimitUseResponse { series, is_total_reached, values, label, served: Vec::new() }
     }
 }
 
@@ -232,24 +227,42 @@ impl ShardUse {
     }
 
     /// Returns how many series a value had, and how long ago; `None` when nothing is known of that time.
-    fn before(&self, value: &str, now: Instant) -> Option<(u64, Duration)> {
+    fn oldest_count(&self, value: &str, now: Instant) -> Option<(u64, Duration)> {
         let (at, counts) = self.history.front()?;
         Some((counts.get(value).copied().unwrap_or(0), now.duration_since(*at)))
     }
 }
 
-/// Returns how many series a head has, how many by value, and what the series of those near their limits are.
-fn look_at(head: &Head, limits: &ShardLimits) -> (u64, Vec<NameCount>, HashMap<String, SeriesBreakdown>) {
-    let label = &limits.limits.label;
-    let counts = if label.is_empty() { Vec::new() } else { head.value_counts(label, VALUES_MAX) };
-    let near = counts
-        .iter()
-        .filter(|count| is_above_half(count.series, limits.limits.for_value(&count.name), limits));
-    let makeups =
-        near.take(MAKEUPS_MAX).map(|count| (count.name.clone(), head.makeup(label, &count.name))).collect();
-    (head.counted_series(), counts, makeups)
+impl HeadCounts {
+    /// Counts the series of a head. CPU-bound.
+    fn from_head(head: &Head, limits: &ShardLimits) -> Self {
+        let label = &limits.limits.label;
+        let by_value = if label.is_empty() { Vec::new() } else { head.value_counts(label, VALUES_MAX) };
+        let breakdowns = by_value
+            .iter()
+            .filter(|count| is_above_half(count.series, limits.limits.for_value(&count.name), limits))
+            .take(BREAKDOWNS_MAX)
+            .map(|count| (count.name.clone(), head.makeup(label, &count.name)))
+            .collect();
+        Self { total: head.counted_series(), by_value, breakdowns }
+    }
+
+    /// Adds the counts that are above half of their limit to those of other shards.
+    fn add_to_exported(&self, limits: &ShardLimits, exported: &mut BTreeMap<LimitedValue, SeriesAndLimit>) {
+        let values = self.by_value.iter().map(|count| {
+            let value = LimitedValue { label: limits.limits.label.clone(), value: count.name.clone() };
+            (value, count.series, limits.limits.for_value(&count.name))
+        });
+        let total = (LimitedValue::default(), self.total, limits.limits.total);
+        for (value, series, series_max) in values.chain([total]) {
+            if is_above_half(series, series_max, limits) {
+                exported.entry(value).or_insert(SeriesAndLimit { series: 0, series_max }).series += series;
+            }
+        }
+    }
 }
 
+/// Returns whether a head has more than half of its share of the cluster's limit `max`, where 0 is no limit.
 fn is_above_half(series: u64, max: u64, limits: &ShardLimits) -> bool {
     max > 0 && series > limits.part(max) / 2
 }
@@ -261,7 +274,7 @@ fn is_at_total(limits: &ShardLimits, series: u64) -> bool {
 }
 
 /// Returns why a shard accepts no new series at all, if that is the case.
-fn general_reason(limits: &ShardLimits, series: u64) -> Option<String> {
+fn explain_closed_shard(limits: &ShardLimits, series: u64) -> Option<String> {
     let total = limits.limits.total;
     if limits.is_full {
         return Some(FULL_HEADS_REASON.to_owned());
@@ -270,12 +283,12 @@ fn general_reason(limits: &ShardLimits, series: u64) -> Option<String> {
 }
 
 /// Adds what most of the series are, and by which label they differ.
-fn describe(makeup: &SeriesBreakdown, limited: &str, text: &mut String) {
-    let Some(worst) = makeup.metrics.first() else { return };
-    let percent = 100 * worst.series / makeup.series.max(1);
-    write!(text, "; most: {} {percent} %", worst.name).expect("a string takes everything");
-    if let Some(label) = makeup.labels.iter().find(|label| label.name != limited) {
-        write!(text, ", by {}", label.name).expect("a string takes everything");
+fn append_breakdown(breakdown: &SeriesBreakdown, limited: &str, text: &mut String) {
+    let Some(largest) = breakdown.metrics.first() else { return };
+    let percent = 100 * largest.series / breakdown.series.max(1);
+    write!(text, "; most: {} {percent} %", largest.name).expect("writing to a string cannot fail");
+    if let Some(label) = breakdown.labels.iter().find(|label| label.name != limited) {
+        write!(text, ", by {}", label.name).expect("writing to a string cannot fail");
     }
 }
 
@@ -283,8 +296,9 @@ fn to_wire(counts: Vec<NameCount>) -> Vec<store::NameCount> {
     counts.into_iter().map(|count| store::NameCount { name: count.name, series: count.series }).collect()
 }
 
-/// Returns the indexes of declared series, each as often as an outcome counts its refusal: once for each sample, or once in a reservation.
-pub(super) fn counted_series(batch: &AppendBatch) -> Vec<usize> {
+/// Returns, for each sample of a series that the batch declares, the index of that series. Refusals are counted in samples, so a
+/// reservation, which has none, counts as one for each series.
+pub(super) fn declared_index_per_sample(batch: &AppendBatch) -> Vec<usize> {
     if batch.is_reservation() {
         return (0..batch.declared().len()).collect();
     }
@@ -307,31 +321,31 @@ mod tests {
 
     #[test]
     fn a_refusal_names_metric_and_label() {
-        let makeup = SeriesBreakdown {
+        let breakdown = SeriesBreakdown {
             series: 200,
             metrics: vec![count("requests", 143), count("up", 57)],
             labels: vec![count("path", 143), count("pod", 3)],
         };
         let mut text = "full".to_owned();
-        describe(&makeup, "namespace", &mut text);
+        append_breakdown(&breakdown, "namespace", &mut text);
         assert_eq!(text, "full; most: requests 71 %, by path");
         let mut text = "full".to_owned();
-        describe(&SeriesBreakdown::default(), "namespace", &mut text);
+        append_breakdown(&SeriesBreakdown::default(), "namespace", &mut text);
         assert_eq!(text, "full");
     }
 
     #[test]
     fn growth_is_told_over_an_hour() {
-        let mut known = ShardUse::default();
+        let mut usage = ShardUse::default();
         let start = Instant::now();
-        assert_eq!(known.before("a", start), None);
+        assert_eq!(usage.oldest_count("a", start), None);
         for minute in 0..200 {
-            known.remember(vec![count("a", minute)], start + Duration::from_secs(60 * minute));
+            usage.remember(vec![count("a", minute)], start + Duration::from_secs(60 * minute));
         }
         let now = start + Duration::from_secs(60 * 200);
-        let (before, since) = known.before("a", now).expect("it is known");
+        let (before, since) = usage.oldest_count("a", now).expect("it is known");
         assert!(since >= HISTORY && since < HISTORY + 2 * HISTORY_STEP, "{since:?}");
         assert_eq!(before, 200 - since.as_secs() / 60);
-        assert_eq!(known.before("b", now), Some((0, since)), "it is new");
+        assert_eq!(usage.oldest_count("b", now), Some((0, since)), "it is new");
     }
 }
