@@ -8,13 +8,15 @@
 //! of a group follows from the ingesters that are members, whether they answer or not. A replica goes only where it fits
 //! ([`crate::room`]); otherwise the plan says what the group waits for.
 //!
-//! By urgency: replace voters that left, are draining or were unreachable too long; add voters to groups with too few; spread
-//! groups with two replicas in one zone; move replicas from nodes with much load to nodes with little; spread leaders by the order of
-//! the replicas.
+//! The most urgent change comes first:
+//!
+//! 1. *Repairs* replace voters that have left, are draining or were unreachable for too long, and give a group its number of voters.
+//! 2. *Moves* take a replica out of a zone that has two, or from a node with much load to one with little.
+//! 3. When nothing else is due, the preferred leaders are spread. A group prefers the first of its replicas.
 //!
 //! The load of a replica is its number of slots: series are spread evenly over slots. A node takes part in one move at a time.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{NodeId, ShardId};
@@ -38,6 +40,13 @@ pub struct PlacementPlan {
     pub waiting: BTreeMap<GroupName, PlacementObstacle>,
 }
 
+impl PlacementPlan {
+    /// Adds a change, which the control group refuses if the group's placement is no longer `current`.
+    fn push_change(&mut self, group: GroupName, current: &GroupPlacement, replicas: Vec<NodeId>) {
+        self.commands.push(ControlCommand::Place { group, epoch: current.epoch, replicas });
+    }
+}
+
 /// Why a replica cannot be placed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementObstacle {
@@ -52,6 +61,9 @@ pub enum PlacementObstacle {
     RoomUnknown,
 }
 
+/// The load of each node's replicas. A node without any may be missing.
+type NodeLoads = BTreeMap<NodeId, usize>;
+
 /// The next voters of a group; `None` if no change is due.
 type NextVoters = Result<Option<Vec<NodeId>>, PlacementObstacle>;
 
@@ -60,68 +72,39 @@ pub fn plan(state: &ControlState, rooms: &RoomReports, is_lost: &dyn Fn(NodeId) 
     let Some(settings) = &state.settings else { return PlacementPlan::default() };
     let mut planner = PlacementPlanner::new(state, rooms, is_lost);
     let ingesters = planner.staying().count().max(1);
-    let mut changes: Vec<(GroupName, u64, Vec<NodeId>)> = Vec::new();
-    let mut waiting = BTreeMap::new();
+    let mut plan = PlacementPlan::default();
     match planner.plan_control(control_voters(ingesters)) {
-        Ok(next) => changes.extend(next.map(|next| (GroupName::Control, state.control.epoch, next))),
-        Err(obstacle) => drop(waiting.insert(GroupName::Control, obstacle)),
-    }
-    let map = &state.shard_map;
-    let changes_max = planner.usable().count().max(CHANGES_MIN);
-    let mut in_progress = map.shards.values().filter(|shard| !shard.settled).count();
-    map.shards
-        .values()
-        .filter(|shard| !shard.settled)
-        .for_each(|shard| planner.note_busy(shard, &shard.replicas));
-    let wanted = (settings.replicas as usize).clamp(1, ingesters);
-    let mut decided = BTreeSet::new();
-    // Repairs first.
-    for may_move in [false, true] {
-        for (id, shard) in &map.shards {
-            // A change that is under way can always be corrected, or those that wait for a dead node would block all others.
-            if (shard.settled && in_progress >= changes_max) || decided.contains(id) {
-                continue;
-            }
-            let slots = usize::from(map.slots_of(*id));
-            let size = planner.ledger.replica_size(*id);
-            let group = PlannedGroup { placement: shard, wanted, load: &planner.load, size: Some(size) };
-            match if may_move { Ok(planner.plan_move(&group, slots)) } else { planner.plan_repair(&group) } {
-                Ok(None) => continue,
-                Ok(Some(next)) => {
-                    planner.note(shard, slots, size, &next);
-                    in_progress += usize::from(shard.settled);
-                    changes.push((GroupName::Shard(*id), shard.epoch, next));
-                }
-                Err(obstacle) => drop(waiting.insert(GroupName::Shard(*id), obstacle)),
-            }
-            decided.insert(*id);
+        Ok(None) => {}
+        Ok(Some(next)) => plan.push_change(GroupName::Control, &state.control, next),
+        Err(obstacle) => {
+            plan.waiting.insert(GroupName::Control, obstacle);
         }
     }
-    if changes.is_empty() {
-        changes = planner.spread_leaders(&state.shard_map);
+    planner.plan_shards((settings.replicas as usize).clamp(1, ingesters), &mut plan);
+    if plan.commands.is_empty() {
+        planner.spread_leaders(&mut plan);
     }
-    let command = |(group, epoch, replicas)| ControlCommand::Place { group, epoch, replicas };
-    PlacementPlan { commands: changes.into_iter().map(command).collect(), waiting }
+    plan
 }
 
 /// Plans the replicas of `shard_count` new shards: `replica_count` each (fewer if there are fewer ingesters), in
 /// different zones if possible. Replicas and first replicas are spread evenly. Deterministic.
 pub fn place(shard_count: usize, replica_count: usize, ingesters: &[&ClusterMember]) -> Vec<Vec<NodeId>> {
-    let mut load: BTreeMap<NodeId, usize> = ingesters.iter().map(|member| (member.node, 0)).collect();
-    let mut leads = load.clone();
-    let place_one = |_| {
-        let mut replicas: Vec<&ClusterMember> = Vec::new();
-        while replicas.len() < replica_count.min(ingesters.len()) {
-            let best = best(ingesters.iter().copied(), &replicas, &load);
-            replicas.push(best.expect("fewer replicas than nodes were chosen"));
+    let mut load: NodeLoads = ingesters.iter().map(|member| (member.node, 0)).collect();
+    let mut shards_led = load.clone();
+    let mut placements = Vec::with_capacity(shard_count);
+    for _ in 0..shard_count {
+        let mut replicas = choose_hosts(ingesters, replica_count, &load);
+        for node in &replicas {
+            *load.entry(*node).or_default() += 1;
         }
-        let mut replicas: Vec<NodeId> = replicas.into_iter().map(|member| member.node).collect();
-        replicas.iter().for_each(|node| *load.entry(*node).or_default() += 1);
-        replicas.sort_by_key(|node| leads[node]);
-        replicas.first().map(|node| leads.entry(*node).and_modify(|count| *count += 1));
-        replicas
-    };
-    (0..shard_count).map(place_one).collect()
+        replicas.sort_by_key(|node| shards_led[node]);
+        if let Some(leader) = replicas.first() {
+            *shards_led.entry(*leader).or_default() += 1;
+        }
+        placements.push(replicas);
+    }
+    placements
 }
 
 /// Plans the replicas of a shard that is split off: on the nodes with room and the least load, led by the one that leads least.
@@ -138,30 +121,26 @@ pub fn place_child(
     parent: ShardId,
 ) -> Result<Vec<NodeId>, PlacementObstacle> {
     let planner = PlacementPlanner::new(state, rooms, &|_| false);
-    let shards = &state.shard_map.shards;
-    let of_parent = &shards[&parent].replicas;
+    let parent_replicas = &state.shard_map.shards[&parent].replicas;
     // The parent keeps these series until it has published them, so its nodes need the room too.
     let size = planner.ledger.size_of_slots(parent, state.shard_map.slots_of(parent).div_ceil(2));
-    let find_shortage = |member: &ClusterMember| planner.ledger.find_shortage(member, size, of_parent);
-    let mut members = Vec::new();
-    while members.len() < of_parent.len()
-        && let Some(member) =
-            best(planner.usable().filter(|member| find_shortage(member).is_none()), &members, &planner.load)
-    {
-        members.push(member);
-    }
-    let mut replicas: Vec<NodeId> = members.iter().map(|member| member.node).collect();
-    if replicas.len() < of_parent.len() || planner.exposes_to_zone(of_parent, &replicas) {
-        if let Some(shortage) = planner.members(of_parent).into_iter().find_map(find_shortage) {
-            return Err(PlacementObstacle::NoRoom(shortage));
+    let with_room: Vec<_> = planner
+        .usable()
+        .filter(|member| planner.ledger.find_shortage(member, size, parent_replicas).is_none())
+        .collect();
+    let mut replicas = choose_hosts(&with_room, parent_replicas.len(), &planner.load);
+    if replicas.len() < parent_replicas.len() || planner.exposes_to_zone(parent_replicas, &replicas) {
+        for member in planner.members(parent_replicas) {
+            if let Some(shortage) = planner.ledger.find_shortage(member, size, parent_replicas) {
+                return Err(PlacementObstacle::NoRoom(shortage));
+            }
         }
-        replicas.clone_from(of_parent);
+        replicas.clone_from(parent_replicas);
     }
-    if !planner.knows_room(of_parent) || !planner.knows_room(&replicas) {
+    if !planner.knows_room(parent_replicas) || !planner.knows_room(&replicas) {
         return Err(PlacementObstacle::RoomUnknown);
     }
-    let leads = |node: NodeId| shards.values().filter(|shard| shard.replicas.first() == Some(&node)).count();
-    replicas.sort_by_key(|node| (!state.is_live(*node), leads(*node)));
+    replicas.sort_by_key(|node| (!state.is_live(*node), count_shards_led(&state.shard_map, *node)));
     Ok(replicas)
 }
 
@@ -176,14 +155,35 @@ pub fn control_voters(ingesters: usize) -> usize {
     if ingesters >= INGESTERS_FOR_FIVE_VOTERS { 5 } else { ingesters.clamp(1, 3) }
 }
 
-/// Returns the best node for one more replica: in the zone with the fewest, then with the least load.
-fn best<'a>(
-    nodes: impl Iterator<Item = &'a ClusterMember>,
-    beside: &[&ClusterMember],
-    load: &BTreeMap<NodeId, usize>,
+/// Chooses the nodes of a new group: `count` of the candidates, or all if there are fewer.
+fn choose_hosts(candidates: &[&ClusterMember], count: usize, load: &NodeLoads) -> Vec<NodeId> {
+    let mut hosts = Vec::new();
+    while hosts.len() < count
+        && let Some(host) = find_best_host(candidates.iter().copied(), &hosts, load)
+    {
+        hosts.push(host);
+    }
+    hosts.iter().map(|host| host.node).collect()
+}
+
+/// Returns the best node for one more replica beside `others`: in the zone with the fewest of them, then with the least load.
+fn find_best_host<'a>(
+    candidates: impl Iterator<Item = &'a ClusterMember>,
+    others: &[&ClusterMember],
+    load: &NodeLoads,
 ) -> Option<&'a ClusterMember> {
-    let free = nodes.filter(|member| beside.iter().all(|other| other.node != member.node));
-    free.min_by_key(|m| (count_in_zone(m, beside), load.get(&m.node).copied().unwrap_or_default(), m.node))
+    candidates
+        .filter(|member| others.iter().all(|other| other.node != member.node))
+        .min_by_key(|member| (count_in_zone(member, others), load_of(member, load), member.node))
+}
+
+fn load_of(member: &ClusterMember, load: &NodeLoads) -> usize {
+    load.get(&member.node).copied().unwrap_or(0)
+}
+
+/// Counts the shards that prefer a node as their leader.
+fn count_shards_led(map: &ShardMap, node: NodeId) -> usize {
+    map.shards.values().filter(|shard| shard.replicas.first() == Some(&node)).count()
 }
 
 fn without(nodes: &[NodeId], one: NodeId) -> Vec<NodeId> {
@@ -201,17 +201,25 @@ struct PlannedGroup<'a> {
     placement: &'a GroupPlacement,
     /// How many voters it should have.
     wanted: usize,
-    load: &'a BTreeMap<NodeId, usize>,
+    load: &'a NodeLoads,
     /// The size of a replica; `None` for the control group, of which every ingester has a copy anyway.
     size: Option<Footprint>,
 }
 
+/// The two passes over all shards.
+#[derive(Clone, Copy)]
+enum PlanningPass {
+    Repairs,
+    Moves,
+}
+
+/// The cluster as it will be after the changes that this round has planned so far.
 struct PlacementPlanner<'a> {
     state: &'a ControlState,
     is_lost: &'a dyn Fn(NodeId) -> bool,
     ledger: RoomLedger<'a>,
     /// Number of slots of each node's replicas, including planned changes.
-    load: BTreeMap<NodeId, usize>,
+    load: NodeLoads,
     /// The nodes that are gaining or losing a replica.
     busy: BTreeSet<NodeId>,
 }
@@ -221,7 +229,9 @@ impl<'a> PlacementPlanner<'a> {
         let mut load = BTreeMap::new();
         for (id, shard) in &state.shard_map.shards {
             let slots = usize::from(state.shard_map.slots_of(*id));
-            shard.replicas.iter().for_each(|node| *load.entry(*node).or_default() += slots);
+            for node in &shard.replicas {
+                *load.entry(*node).or_default() += slots;
+            }
         }
         Self { state, is_lost, ledger: RoomLedger::new(state, rooms), load, busy: BTreeSet::new() }
     }
@@ -240,9 +250,9 @@ impl<'a> PlacementPlanner<'a> {
         voters.iter().filter(|node| self.state.is_live(**node)).count() * 2 > voters.len()
     }
 
-    /// Returns whether the voters `now` survive the loss of any zone, and the `next` ones would not.
-    fn exposes_to_zone(&self, now: &[NodeId], next: &[NodeId]) -> bool {
-        self.survives_any_zone(now) && !self.survives_any_zone(next)
+    /// Returns whether the `current` voters survive the loss of any zone, and the `next` ones would not.
+    fn exposes_to_zone(&self, current: &[NodeId], next: &[NodeId]) -> bool {
+        self.survives_any_zone(current) && !self.survives_any_zone(next)
     }
 
     fn survives_any_zone(&self, voters: &[NodeId]) -> bool {
@@ -263,9 +273,11 @@ impl<'a> PlacementPlanner<'a> {
         member.is_none_or(|member| member.draining || (!member.live && (self.is_lost)(node)))
     }
 
-    fn note(&mut self, shard: &GroupPlacement, slots: usize, size: Footprint, next: &[NodeId]) {
+    /// Books a planned change, so that the following ones do not all choose the same node.
+    fn book_change(&mut self, shard: &GroupPlacement, slots: usize, size: Footprint, next: &[NodeId]) {
         for node in next.iter().filter(|node| !shard.replicas.contains(node)) {
             *self.load.entry(*node).or_default() += slots;
+            // A node that was about to leave still has its replica.
             if !shard.leaving.contains(node) {
                 self.ledger.reserve(*node, size);
             }
@@ -273,41 +285,81 @@ impl<'a> PlacementPlanner<'a> {
         for node in shard.replicas.iter().filter(|node| !next.contains(node)) {
             self.load.entry(*node).and_modify(|load| *load -= slots);
         }
-        self.note_busy(shard, next);
+        self.mark_busy(shard, next);
     }
 
-    fn note_busy(&mut self, shard: &GroupPlacement, next: &[NodeId]) {
+    fn mark_busy(&mut self, shard: &GroupPlacement, next: &[NodeId]) {
         self.busy.extend(next.iter().filter(|node| !shard.voters.contains(node)));
         self.busy.extend(shard.hosts().filter(|node| !next.contains(node)));
     }
 
     fn plan_control(&self, wanted: usize) -> NextVoters {
         let placement = &self.state.control;
-        let now = &placement.replicas;
+        let current = &placement.replicas;
         let group = PlannedGroup { placement, wanted, load: &BTreeMap::new(), size: None };
         // Nobody has asked for five voters, and with three of them in one zone they survive less than three voters do.
         let repair = self
             .plan_repair(&group)?
-            .filter(|next| next.len() <= now.len() || !self.exposes_to_zone(now, next));
+            .filter(|next| next.len() <= current.len() || !self.exposes_to_zone(current, next));
         Ok(repair.or_else(|| self.plan_move(&group, 1)))
+    }
+
+    /// Plans at most one change for each shard. `wanted` is the number of its voters.
+    fn plan_shards(&mut self, wanted: usize, plan: &mut PlacementPlan) {
+        let map = &self.state.shard_map;
+        let changes_max = self.usable().count().max(CHANGES_MIN);
+        let mut in_progress = 0;
+        for shard in map.shards.values().filter(|shard| !shard.settled) {
+            self.mark_busy(shard, &shard.replicas);
+            in_progress += 1;
+        }
+        let mut decided = BTreeSet::new();
+        // All repairs come before any move, so that moves take neither their turns nor their room.
+        for pass in [PlanningPass::Repairs, PlanningPass::Moves] {
+            for (id, shard) in &map.shards {
+                // A change that is under way can always be corrected, or those that wait for a dead node would block all others.
+                if (shard.settled && in_progress >= changes_max) || decided.contains(id) {
+                    continue;
+                }
+                let slots = usize::from(map.slots_of(*id));
+                let size = self.ledger.replica_size(*id);
+                let group = PlannedGroup { placement: shard, wanted, load: &self.load, size: Some(size) };
+                let next = match pass {
+                    PlanningPass::Repairs => self.plan_repair(&group),
+                    PlanningPass::Moves => Ok(self.plan_move(&group, slots)),
+                };
+                match next {
+                    Ok(None) => continue,
+                    Ok(Some(next)) => {
+                        self.book_change(shard, slots, size, &next);
+                        in_progress += usize::from(shard.settled);
+                        plan.push_change(GroupName::Shard(*id), shard, next);
+                    }
+                    Err(obstacle) => {
+                        plan.waiting.insert(GroupName::Shard(*id), obstacle);
+                    }
+                }
+                decided.insert(*id);
+            }
+        }
     }
 
     /// Plans the next step towards the wanted number of voters, none of them unwanted. A majority of the next voters is alive:
     /// otherwise the change could start and never finish, and leave the group without a leader.
     fn plan_repair(&self, group: &PlannedGroup<'_>) -> NextVoters {
-        let GroupPlacement { replicas: now, voters, settled, .. } = group.placement;
-        // A group without a report may not be bootstrapped yet; only its first voters can found it.
-        if voters.is_empty() || now.is_empty() || !self.has_majority(voters) {
+        let GroupPlacement { replicas: current, voters, settled, .. } = group.placement;
+        // A group without a report may not be bootstrapped yet; only its first voters can do that.
+        if voters.is_empty() || current.is_empty() || !self.has_majority(voters) {
             return Ok(None);
         }
-        // One that never got its vote holds up the whole change. A dead one is more urgent than one that drains.
-        let unwanted = now.iter().copied().filter(|node| self.is_unwanted(*node));
+        // A node that never got its vote goes first, since it holds up the whole change. Next is a dead one, and then one that drains.
+        let unwanted = current.iter().copied().filter(|node| self.is_unwanted(*node));
         let unwanted = unwanted.min_by_key(|node| (voters.contains(node), self.state.is_live(*node)));
         let next = if let Some(surplus) = self.find_surplus(group) {
-            without(now, surplus)
+            without(current, surplus)
         } else if let Some(unwanted) = unwanted {
             self.exchange(group, unwanted)?
-        } else if *settled && now.len() < group.wanted {
+        } else if *settled && current.len() < group.wanted {
             self.grow(group)?
         } else {
             return Ok(None);
@@ -317,11 +369,11 @@ impl<'a> PlacementPlanner<'a> {
 
     /// Returns the voter to remove after an operator has scaled in.
     fn find_surplus(&self, group: &PlannedGroup<'_>) -> Option<NodeId> {
-        let now = &group.placement.replicas;
-        if now.len() <= group.wanted {
+        let current = &group.placement.replicas;
+        if current.len() <= group.wanted {
             return None;
         }
-        let mut staying = self.members(now);
+        let mut staying = self.members(current);
         staying.retain(|member| !member.draining);
         let surplus = if staying.len() > group.wanted {
             let least_useful = staying.iter().max_by_key(|member| {
@@ -329,17 +381,18 @@ impl<'a> PlacementPlanner<'a> {
             });
             least_useful?.node
         } else {
-            let departing = now.iter().filter(|node| staying.iter().all(|member| member.node != **node));
+            let departing = current.iter().filter(|node| staying.iter().all(|member| member.node != **node));
             *departing.min_by_key(|node| self.state.is_live(**node))?
         };
-        (group.placement.settled || now.iter().any(|node| self.is_unwanted(*node))).then_some(surplus)
+        // The last change must settle first, unless it may be waiting for a node that will not come back.
+        (group.placement.settled || current.iter().any(|node| self.is_unwanted(*node))).then_some(surplus)
     }
 
     /// Puts another node in the place of an unwanted one.
     fn exchange(&self, group: &PlannedGroup<'_>, unwanted: NodeId) -> Result<Vec<NodeId>, PlacementObstacle> {
-        let GroupPlacement { replicas: now, voters, .. } = group.placement;
-        match self.choose_host(group, &without(now, unwanted)) {
-            Ok(host) => Ok(now.iter().map(|node| if *node == unwanted { host } else { *node }).collect()),
+        let GroupPlacement { replicas: current, voters, .. } = group.placement;
+        match self.choose_host(group, &without(current, unwanted)) {
+            Ok(host) => Ok(current.iter().map(|node| if *node == unwanted { host } else { *node }).collect()),
             // The change that was to give it a vote cannot end, so it is called off.
             Err(PlacementObstacle::NoIngester | PlacementObstacle::NoRoom(_))
                 if !voters.contains(&unwanted) =>
@@ -352,8 +405,8 @@ impl<'a> PlacementPlanner<'a> {
 
     /// Adds as many of the missing voters as are of use.
     fn grow(&self, group: &PlannedGroup<'_>) -> Result<Vec<NodeId>, PlacementObstacle> {
-        let now = &group.placement.replicas;
-        let mut next = now.clone();
+        let current = &group.placement.replicas;
+        let mut next = current.clone();
         while next.len() < group.wanted {
             match self.choose_host(group, &next) {
                 Ok(host) => next.push(host),
@@ -362,7 +415,7 @@ impl<'a> PlacementPlanner<'a> {
                     if next.len() > 2 && next.len().is_multiple_of(2) {
                         next.pop();
                     }
-                    return if next.len() > now.len() { Ok(next) } else { Err(obstacle) };
+                    return if next.len() > current.len() { Ok(next) } else { Err(obstacle) };
                 }
             }
         }
@@ -373,9 +426,9 @@ impl<'a> PlacementPlanner<'a> {
     fn choose_host(&self, group: &PlannedGroup<'_>, others: &[NodeId]) -> Result<NodeId, PlacementObstacle> {
         let others = self.members(others);
         let with_room = self.usable().filter(|member| self.find_shortage(group, member).is_none());
-        let Some(host) = best(with_room, &others, group.load) else {
-            let shortage =
-                best(self.usable(), &others, group.load).and_then(|member| self.find_shortage(group, member));
+        let Some(host) = find_best_host(with_room, &others, group.load) else {
+            let shortage = find_best_host(self.usable(), &others, group.load)
+                .and_then(|member| self.find_shortage(group, member));
             return Err(shortage.map_or(PlacementObstacle::NoIngester, PlacementObstacle::NoRoom));
         };
         // Waiting for a heartbeat is better than choosing a worse node, from which the replica would move again.
@@ -388,6 +441,7 @@ impl<'a> PlacementPlanner<'a> {
     }
 
     fn find_shortage(&self, group: &PlannedGroup<'_>, member: &ClusterMember) -> Option<RoomShortage> {
+        // A node that has the replica needs no more room for it.
         if group.placement.hosts().any(|host| host == member.node) {
             return None;
         }
@@ -401,69 +455,83 @@ impl<'a> PlacementPlanner<'a> {
     /// Moves one replica to a better node: out of a shared zone, or to a node whose load stays clearly lower. Waits while that node is busy.
     /// `slots` is the load of the replica.
     fn plan_move(&self, group: &PlannedGroup<'_>, slots: usize) -> Option<Vec<NodeId>> {
-        let now = &group.placement.replicas;
-        if !group.placement.settled || !self.has_majority(now) {
+        let current = &group.placement.replicas;
+        if !group.placement.settled || !self.has_majority(current) {
             return None;
         }
-        let members = self.members(now);
+        let members = self.members(current);
         let with_room: Vec<_> =
             self.usable().filter(|member| self.find_shortage(group, member).is_none()).collect();
-        let load = group.load;
-        let of = |node: NodeId| load.get(&node).copied().unwrap_or_default();
-        let mut givers: Vec<_> =
+        let mut sources: Vec<_> =
             members.iter().enumerate().filter(|(_, member)| !self.busy.contains(&member.node)).collect();
-        givers.sort_by_key(|(_, member)| Reverse(of(member.node)));
-        for (index, member) in givers {
-            let others: Vec<&ClusterMember> =
-                members.iter().copied().filter(|other| other.node != member.node).collect();
-            let candidates = || with_room.iter().copied().filter(|candidate| candidate.node != member.node);
-            let idle = candidates().filter(|candidate| !self.busy.contains(&candidate.node));
-            let (Some(better), Some(ideal)) = (best(idle, &others, load), best(candidates(), &others, load))
-            else {
-                continue;
-            };
-            // A replica that went to a worse node now would have to move again.
-            if of(better.node) > of(ideal.node) + slots / 2 {
-                continue;
-            }
-            let stays = count_in_zone(member, &others);
-            let goes = count_in_zone(better, &others);
-            if goes < stays || (stays == goes && of(better.node) + slots + slots / 2 < of(member.node)) {
-                let mut next = now.clone();
-                next[index] = better.node;
-                if self.knows_fit(group, &next) && !self.exposes_to_zone(now, &next) {
-                    return Some(next);
-                }
+        sources.sort_by_key(|(_, member)| Reverse(load_of(member, group.load)));
+        for (index, source) in sources {
+            let Some(destination) = self.find_better_host(group, source, &with_room, slots) else { continue };
+            let mut next = current.clone();
+            next[index] = destination;
+            if self.knows_fit(group, &next) && !self.exposes_to_zone(current, &next) {
+                return Some(next);
             }
         }
         None
     }
 
-    /// Orders the replicas of shards so that the preferred leaders are spread over the nodes.
-    fn spread_leaders(&self, map: &ShardMap) -> Vec<(GroupName, u64, Vec<NodeId>)> {
-        // A node that may soon return keeps its position.
-        let wanted = self.staying().filter(|member| !self.is_unwanted(member.node));
-        let mut leads: BTreeMap<NodeId, usize> = wanted.map(|member| (member.node, 0)).collect();
-        for first in map.shards.values().filter_map(|shard| shard.replicas.first()) {
-            leads.entry(*first).and_modify(|count| *count += 1);
+    /// Returns the node among `with_room` to which the replica on `source` should move now, if there is one.
+    fn find_better_host(
+        &self,
+        group: &PlannedGroup<'_>,
+        source: &ClusterMember,
+        with_room: &[&ClusterMember],
+        slots: usize,
+    ) -> Option<NodeId> {
+        let others = self.members(&without(&group.placement.replicas, source.node));
+        let candidates = with_room.iter().copied().filter(|candidate| candidate.node != source.node);
+        let ideal = find_best_host(candidates.clone(), &others, group.load)?;
+        let idle = candidates.filter(|candidate| !self.busy.contains(&candidate.node));
+        let destination = find_best_host(idle, &others, group.load)?;
+        let destination_load = load_of(destination, group.load);
+        // A difference of up to half a replica is not worth a copy over the network.
+        let margin = slots / 2;
+        // The ideal node is busy. A replica that went to a clearly worse one now would have to move again.
+        if destination_load > load_of(ideal, group.load) + margin {
+            return None;
         }
-        let mut changes = Vec::new();
-        let can_change = |shard: &GroupPlacement| shard.settled && self.has_majority(&shard.replicas);
-        for (id, shard) in map.shards.iter().filter(|(_, shard)| can_change(shard)) {
-            let Some(first) = shard.replicas.first() else { continue };
-            let now = leads.get(first).copied().unwrap_or(usize::MAX);
-            let index = (1..shard.replicas.len()).filter(|index| leads.contains_key(&shard.replicas[*index]));
-            let best = index.min_by_key(|index| leads[&shard.replicas[*index]]);
-            let Some(best) = best.filter(|index| leads[&shard.replicas[*index]].saturating_add(1) < now)
-            else {
-                continue;
-            };
-            let mut next = shard.replicas.clone();
-            next.swap(0, best);
-            leads.entry(*first).and_modify(|count| *count -= 1);
-            leads.entry(next[0]).and_modify(|count| *count += 1);
-            changes.push((GroupName::Shard(*id), shard.epoch, next));
-        }
-        changes
+        let is_better = match count_in_zone(destination, &others).cmp(&count_in_zone(source, &others)) {
+            Ordering::Less => true,
+            Ordering::Equal => destination_load + slots + margin < load_of(source, group.load),
+            Ordering::Greater => false,
+        };
+        is_better.then_some(destination.node)
     }
+
+    /// Orders the replicas of shards so that the preferred leaders are spread over the nodes.
+    fn spread_leaders(&self, plan: &mut PlacementPlan) {
+        let map = &self.state.shard_map;
+        // A node that may soon return keeps its position.
+        let mut shards_led: BTreeMap<NodeId, usize> = self
+            .staying()
+            .filter(|member| !self.is_unwanted(member.node))
+            .map(|member| (member.node, count_shards_led(map, member.node)))
+            .collect();
+        for (id, shard) in &map.shards {
+            if !shard.settled || !self.has_majority(&shard.replicas) {
+                continue;
+            }
+            let Some(index) = find_better_leader(&shard.replicas, &shards_led) else { continue };
+            let mut next = shard.replicas.clone();
+            next.swap(0, index);
+            shards_led.entry(shard.replicas[0]).and_modify(|count| *count -= 1);
+            shards_led.entry(next[0]).and_modify(|count| *count += 1);
+            plan.push_change(GroupName::Shard(*id), shard, next);
+        }
+    }
+}
+
+/// Returns the index of the replica that should lead in place of the first. `shards_led` has only the nodes that may lead.
+fn find_better_leader(replicas: &[NodeId], shards_led: &BTreeMap<NodeId, usize>) -> Option<usize> {
+    let followers = replicas.iter().enumerate().skip(1);
+    let (fewest, index) =
+        followers.filter_map(|(index, node)| Some((*shards_led.get(node)?, index))).min()?;
+    // With a difference of one, the two nodes would only swap their counts.
+    shards_led.get(&replicas[0]).is_none_or(|count| fewest + 1 < *count).then_some(index)
 }
