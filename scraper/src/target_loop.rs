@@ -1,11 +1,16 @@
 //! Scrapes one target as long as this process owns it.
 //!
-//! Life cycle: 1. wait for the next planned time; 2. send the request, if this process still owns the target; 3. collect
-//! samples on a CPU thread; 4. pass them on (`held_scrapes`); repeat until the reconciler ends the loop. Between two memberships, the loop skips
-//! its scrapes and keeps its series.
+//! Until the reconciler ends it, the loop repeats these steps:
 //!
-//! No series stays open when a loop ends. A loop that replaces it gets the list, another scraper finds the series in the shards, and those of a
-//! removed target get staleness markers (`endings`).
+//! 1. Wait for the next planned time, and check that this process still owns the target. Between two memberships it owns none, so
+//!    the loop skips its scrapes, but keeps its series.
+//! 2. Request the metrics.
+//! 3. Turn the response into samples on a CPU thread, and add `up` and the other series that report on the scrape.
+//! 4. Pass them to `held_scrapes`, which writes them as soon as the membership is certain.
+//!
+//! A series is *open* from its first sample until its staleness marker, and somebody must take over the open series of a loop that
+//! ends. A loop that replaces it in this process gets their list. Another scraper looks them up in the shards. Those of a removed
+//! target get their markers from `endings`.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -40,15 +45,15 @@ pub(crate) enum LoopEnd {
     Removed,
 }
 
-/// State of the loop.
+/// What the loop keeps from one scrape to the next.
 struct TargetLoop {
     shared: Arc<ScraperShared>,
     status: Arc<TargetStatus>,
-    fetcher: TargetClient,
+    client: TargetClient,
     report: ReportSeries,
-    /// `None` only while a CPU thread uses it.
-    known: Option<Box<TargetMemory>>,
-    /// The next scrape ends those that it lacks.
+    /// The series and metadata of earlier scrapes. `None` only while a CPU thread uses them.
+    memory: Option<Box<TargetMemory>>,
+    /// The series that an earlier loop or another scraper left open. The next scrape ends those that it lacks.
     inherited: Option<OpenSeries>,
     last_start: Option<Instant>,
     /// The membership of the last scrape. Under any other, another scraper may have had the target in between.
@@ -64,14 +69,15 @@ pub(crate) async fn run(
     replaced: Option<oneshot::Receiver<OpenSeries>>,
     mut end: oneshot::Receiver<LoopEnd>,
 ) {
+    // Waiting for the replaced loop also keeps both from scraping at once.
     let inherited = match replaced {
         Some(replaced) => replaced.await.unwrap_or_else(|_| OpenSeries::unknown()),
         None => OpenSeries::unknown(),
     };
     let mut target_loop = TargetLoop {
-        fetcher: TargetClient::new(&status.target, &shared),
+        client: TargetClient::new(&status.target, &shared),
         report: ReportSeries::new(&status.target),
-        known: Some(TargetMemory::new(shared.series.clone())),
+        memory: Some(TargetMemory::new(shared.series.clone())),
         inherited: Some(inherited),
         last_start: None,
         scraped_under: None,
@@ -86,49 +92,50 @@ pub(crate) async fn run(
     match reason.unwrap_or(LoopEnd::HandedOver) {
         LoopEnd::HandedOver => {}
         // The next loop is gone if the process stops.
-        LoopEnd::Replaced(next_loop) => drop(next_loop.send(target_loop.take_open())),
+        LoopEnd::Replaced(next_loop) => drop(next_loop.send(target_loop.take_open_series())),
         LoopEnd::Removed => {
-            let open = target_loop.take_open();
+            let open = target_loop.take_open_series();
             endings::end_removed(&target_loop.shared, &target_loop.status.target, open);
         }
     }
 }
 
 impl TargetLoop {
-    /// Scrapes until it is signalled to end, and returns why.
+    /// Scrapes until it is signalled to end, and returns why, or `None` if the sender was dropped.
+    ///
+    /// The signal cancels a wait or a request, but never the processing of a response, which would lose the list of open series.
     async fn scrape_until(&mut self, mut end: oneshot::Receiver<LoopEnd>) -> Option<LoopEnd> {
         let target = self.status.target.clone();
         let schedule = ScrapeSchedule::new(target.interval_ms, target.identity);
-        let mut planned = schedule.next_after(TimestampMs::now());
-        let reason = loop {
+        let mut planned_ms = schedule.next_after(TimestampMs::now());
+        loop {
             tokio::select! {
                 biased;
-                reason = &mut end => break reason,
-                () = tokio::time::sleep(schedule.wait(planned, TimestampMs::now())) => {}
+                reason = &mut end => return reason.ok(),
+                () = tokio::time::sleep(schedule.wait(planned_ms, TimestampMs::now())) => {}
             }
             let Some(membership) = self.right_to_scrape(&target) else {
-                planned = schedule.following(planned, TimestampMs::now());
+                planned_ms = schedule.following(planned_ms, TimestampMs::now());
                 continue;
             };
-            let time_ms = schedule.timestamp(planned, TimestampMs::now());
+            let time_ms = schedule.timestamp(planned_ms, TimestampMs::now());
             let started = Instant::now();
             self.observe_interval(&target, started);
-            let span = span_of(&target);
+            let span = create_span(&target);
             let response = tokio::select! {
                 biased;
-                reason = &mut end => break reason,
-                response = fetch(&mut self.fetcher, &target).instrument(span.clone()) => response,
+                reason = &mut end => return reason.ok(),
+                response = fetch(&mut self.client, &target).instrument(span.clone()) => response,
             };
             // If the membership ended during the request, the next owner may have written later samples by now.
             if self.shared.session.presumed_membership() == Some(membership) {
                 self.note_membership(membership);
-                self.finish(response, &target, time_ms, started).instrument(span).await;
+                self.process_response(response, &target, time_ms, started).instrument(span).await;
             } else {
                 self.shared.metrics.fenced.inc();
             }
-            planned = schedule.following(planned, TimestampMs::now());
-        };
-        reason.ok()
+            planned_ms = schedule.following(planned_ms, TimestampMs::now());
+        }
     }
 
     /// Returns the membership under which the target may be scraped now. It checks the latest control state, since a busy reconciler may not
@@ -140,6 +147,7 @@ impl TargetLoop {
         if !ownership.is_member() {
             self.shared.metrics.fenced.inc();
         }
+        // After joining, a scraper waits until the others have learned of it and stopped scraping its targets.
         let clearance = (*self.shared.clearance.lock())?;
         let is_cleared =
             membership == Some(clearance.membership) && clearance.from <= tokio::time::Instant::now();
@@ -160,51 +168,58 @@ impl TargetLoop {
     }
 
     /// Collects one scrape, adds its report, and queues it.
-    async fn finish(
+    async fn process_response(
         &mut self,
-        reply: Result<ScrapeResponse, ScraperError>,
+        response: Result<ScrapeResponse, ScraperError>,
         target: &Arc<ScrapeTarget>,
         time_ms: TimestampMs,
         started: Instant,
     ) {
-        if let Ok(response) = &reply {
+        if let Ok(response) = &response {
             self.shared.metrics.count_bytes(&self.shared.zone, &target.zone, response.body.len());
         }
-        let (mut collected, counts, result) = self.collect(reply, target.clone(), time_ms).await;
+        let (mut collected, counts, result) = self.collect(response, target.clone(), time_ms).await;
         let duration_seconds = started.elapsed().as_secs_f64();
-        self.shared.metrics.count_repeated(counts.repeated);
-        if counts.repeated > 0 {
-            let example =
-                || format!("target {} has a series more than once, perhaps after relabeling", target.url);
-            self.shared.buffer.log_lost("repeated", counts.repeated, example);
-        }
-        let health = if result.is_ok() { TargetHealth::Up } else { TargetHealth::Down };
-        let mut reason = String::new();
-        if let Err(error) = result {
-            self.shared.metrics.count_failure(&error);
-            reason = error.to_string();
-            Span::current().record("otel.status_description", &reason);
-            debug!(job = target.job.job_name, url = %target.url, error = reason, "scrape failed");
-            self.shared.failures.note(target, &reason).await;
-        } else if counts.left_out > 0 {
-            self.shared.metrics.count_dropped(DropReason::NoRoom, counts.left_out as usize);
-            reason = format!(
-                "{} samples of new series were left out: the series of all targets fill the {} bytes that this scraper has for them",
-                counts.left_out,
-                self.shared.series.bytes_max()
-            );
-            let example = || format!("target {}: {reason}", target.url);
-            self.shared.buffer.log_lost(DropReason::NoRoom.as_str(), counts.left_out, example);
-        }
-        self.status.set(LastScrape { health, error: reason, time_ms, duration_seconds });
+        self.report_repeated_samples(target, counts.repeated);
+        let (health, error) = match result {
+            Ok(()) if counts.left_out > 0 => {
+                (TargetHealth::Up, self.report_left_out_samples(target, counts.left_out))
+            }
+            Ok(()) => (TargetHealth::Up, String::new()),
+            Err(error) => (TargetHealth::Down, report_failure(&self.shared, target, error).await),
+        };
+        self.status.set(LastScrape { health, error, time_ms, duration_seconds });
         collected.samples.extend(self.report.samples(target, time_ms, health, duration_seconds, counts));
         if let Some(inherited) = self.inherited.take() {
             self.end_inherited(inherited, &mut collected, time_ms);
         }
+        // This target may continue series of a removed one, which then need no markers.
         self.shared.waiting_series.note_scraped(&collected.samples);
         let scrape =
             FinishedScrape { status: self.status.clone(), data: collected, membership: self.scraped_under };
         held_scrapes::submit(&self.shared, scrape);
+    }
+
+    fn report_repeated_samples(&self, target: &ScrapeTarget, samples: u64) {
+        self.shared.metrics.count_repeated(samples);
+        if samples > 0 {
+            self.shared.buffer.log_lost("repeated", samples, || {
+                format!("target {} has a series more than once, perhaps after relabeling", target.url)
+            });
+        }
+    }
+
+    /// Counts and logs the samples for whose series there was no memory. Returns the text for the target's status.
+    fn report_left_out_samples(&self, target: &ScrapeTarget, samples: u64) -> String {
+        self.shared.metrics.count_dropped(DropReason::NoRoom, samples as usize);
+        let reason = format!(
+            "{samples} samples of new series were left out: the series of all targets fill the {} bytes that this scraper has for them",
+            self.shared.series.bytes_max()
+        );
+        self.shared
+            .buffer
+            .log_lost(DropReason::NoRoom.as_str(), samples, || format!("target {}: {reason}", target.url));
+        reason
     }
 
     /// Runs the collection on a CPU thread, with at most one per processor at a time.
@@ -214,26 +229,29 @@ impl TargetLoop {
         target: Arc<ScrapeTarget>,
         time_ms: TimestampMs,
     ) -> (AppendData, ScrapeCounts, Result<(), ScraperError>) {
-        let _guard = self.shared.cpu.acquire().await.expect("the semaphore is never closed");
-        let mut known = self.known.take().expect("it is put back after each collection");
+        let _permit = self.shared.cpu.acquire().await.expect("the semaphore is never closed");
+        let mut memory = self.memory.take().expect("it is put back after each collection");
+        // Metadata and exemplars are not sent with every scrape, and may have been in one that was dropped.
         if self.status.take_lost() {
-            known.forget_sent();
+            memory.forget_sent();
         }
         let tenants = self.shared.tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
         let work = tokio::task::spawn_blocking(move || {
-            let done = collect(response, &target, time_ms, &mut known, tenants.as_deref());
-            let families = (!done.0.metadata.is_empty()).then(|| known.families.all());
-            (known, done, families)
+            let (data, counts, result) = collect(response, &target, time_ms, &mut memory, tenants.as_deref());
+            let new_metadata = (!data.metadata.is_empty()).then(|| memory.families.all());
+            (memory, new_metadata, (data, counts, result))
         });
         match work.await {
-            Ok((known, done, families)) => {
-                families.into_iter().for_each(|families| self.status.set_metadata(families));
-                self.known = Some(known);
-                done
+            Ok((memory, new_metadata, collected)) => {
+                if let Some(metadata) = new_metadata {
+                    self.status.set_metadata(metadata);
+                }
+                self.memory = Some(memory);
+                collected
             }
             Err(failure) => {
-                self.known = Some(TargetMemory::new(self.shared.series.clone()));
-                // The list of series was lost with the cache.
+                self.memory = Some(TargetMemory::new(self.shared.series.clone()));
+                // The thread panicked and took the list of open series with it, so the shards must be asked for them.
                 self.inherited.get_or_insert_with(OpenSeries::unknown).is_incomplete = true;
                 let error = ScraperError::Internal(format!("collecting samples failed: {failure}"));
                 (AppendData::default(), ScrapeCounts::default(), Err(error))
@@ -246,6 +264,7 @@ impl TargetLoop {
         let OpenSeries { listed: mut vanished, is_incomplete } = inherited;
         if !vanished.is_empty() {
             let mut seen: HashSet<u64> = scraped.samples.iter().map(|sample| sample.series.hash()).collect();
+            // Inserting also keeps a series that is listed twice from getting two markers.
             vanished.retain(|series| seen.insert(series.hash()));
             scraped.samples.extend(markers(vanished, time_ms));
         }
@@ -256,27 +275,38 @@ impl TargetLoop {
     }
 
     /// Returns the series that this loop and earlier ones have not ended.
-    fn take_open(&mut self) -> OpenSeries {
+    fn take_open_series(&mut self) -> OpenSeries {
+        // A loop that never scraped passes on what it got.
         if let Some(inherited) = self.inherited.take() {
             return inherited;
         }
         let mut listed = self.report.all();
-        listed.extend(self.known.iter().flat_map(|known| known.series.current()));
+        listed.extend(self.memory.iter().flat_map(|memory| memory.series.current()));
         OpenSeries { listed, is_incomplete: self.scraped_under != self.shared.session.presumed_membership() }
     }
 }
 
+/// Counts and logs a failed scrape. Returns the text for the target's status.
+async fn report_failure(shared: &ScraperShared, target: &ScrapeTarget, error: ScraperError) -> String {
+    shared.metrics.count_failure(&error);
+    let reason = error.to_string();
+    Span::current().record("otel.status_description", &reason);
+    debug!(job = target.job.job_name, url = %target.url, error = reason, "scrape failed");
+    shared.failures.note(target, &reason).await;
+    reason
+}
+
 /// Creates the tracing span of a scrape.
-fn span_of(target: &ScrapeTarget) -> Span {
+fn create_span(target: &ScrapeTarget) -> Span {
     let job = &target.job.job_name;
     let url = &target.url;
     info_span!(target: "spans", "scrape", otel.kind = "client", job, url = %url, otel.status_description = field::Empty)
 }
 
 /// Requests the metrics, unless the job has too many targets.
-async fn fetch(fetcher: &mut TargetClient, target: &ScrapeTarget) -> Result<ScrapeResponse, ScraperError> {
+async fn fetch(client: &mut TargetClient, target: &ScrapeTarget) -> Result<ScrapeResponse, ScraperError> {
     match target.over_target_limit {
         Some(found) => Err(ScraperError::TargetLimit { found, limit: target.job.limits.targets }),
-        None => fetcher.fetch(target).await,
+        None => client.fetch(target).await,
     }
 }
