@@ -29,20 +29,26 @@ pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
         let state = session.state();
         let node = session.membership().map(|membership| membership.node);
         let has_scrapers = state.live(MemberRole::Scraper).next().is_some();
+        // A cluster that only receives pushes has never had a scraper, and misses none.
         had_scrapers |= has_scrapers;
         let lacks_scrapers = had_scrapers && !has_scrapers;
         groups.ports.gaps.note(node.is_none() || lacks_scrapers, TimestampMs::now());
         scrapers.report(lacks_scrapers.then(|| "all scrapers have left the cluster".to_owned()));
-        let (stalled_groups, failing_groups) = problems(groups, &state, node);
-        stalled.report(first_and_count(stalled_groups));
-        failing.report(first_and_count(failing_groups));
+        let (stalled_groups, failing_groups) = find_problems(groups, &state, node);
+        stalled.report(summarize(stalled_groups));
+        failing.report(summarize(failing_groups));
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
 /// Returns a text for each stalled group, and for each failing one.
-fn problems(groups: &GroupWorkers, state: &ControlState, node: Option<NodeId>) -> (Vec<String>, Vec<String>) {
-    let (mut stalled, mut failing) = (Vec::new(), Vec::new());
+fn find_problems(
+    groups: &GroupWorkers,
+    state: &ControlState,
+    node: Option<NodeId>,
+) -> (Vec<String>, Vec<String>) {
+    let mut stalled = Vec::new();
+    let mut failing = Vec::new();
     let now = Instant::now();
     for (group, status) in groups.with_rules() {
         // Another ruler checks its own groups, and a lost control group has its own alarm.
@@ -60,7 +66,7 @@ fn problems(groups: &GroupWorkers, state: &ControlState, node: Option<NodeId>) -
     (stalled, failing)
 }
 
-fn first_and_count(texts: Vec<String>) -> Option<String> {
+fn summarize(texts: Vec<String>) -> Option<String> {
     let count = texts.len();
     let first = texts.into_iter().next()?;
     Some(if count == 1 { first } else { format!("{count} groups, the first: {first}") })

@@ -44,6 +44,16 @@ pub(crate) struct GroupEndings {
     pub(crate) failures: Counter,
 }
 
+/// Series that get staleness markers unless a successor continues them.
+struct PendingEnding {
+    /// Those that this process has written.
+    known_series: HashSet<LabelSet>,
+    /// The rules, by index, of which another ruler may have left series open. The shards are asked for those.
+    rules_to_look_up: Vec<usize>,
+    /// The time of the markers, before the group's offset is subtracted.
+    end_ms: TimestampMs,
+}
+
 /// Returns whether a series has the name that a rule gives to its series.
 pub(crate) fn is_named_by(rule: &RuleConfig, labels: &LabelSet) -> bool {
     match rule {
@@ -55,36 +65,31 @@ pub(crate) fn is_named_by(rule: &RuleConfig, labels: &LabelSet) -> bool {
 }
 
 impl GroupEndings {
-    /// Ends the series of rules that were removed just now: the `listed` ones, and those that another ruler left open of the rules with the
-    /// indices `unlisted`.
-    pub(crate) fn end_removed(&self, listed: HashSet<LabelSet>, unlisted: Vec<usize>) {
-        let now_ms = TimestampMs::now();
+    /// Ends the series of rules that were removed just now. The arguments are those of a [`PendingEnding`].
+    pub(crate) fn end_removed(&self, known_series: HashSet<LabelSet>, rules_to_look_up: Vec<usize>) {
+        let end_ms = TimestampMs::now();
         // A group that replaces this one has its first slot within an interval.
-        self.end_later(listed, unlisted, now_ms, now_ms + self.group.interval_ms);
+        let successor_ms = end_ms + self.group.interval_ms;
+        self.spawn_ending(PendingEnding { known_series, rules_to_look_up, end_ms }, successor_ms);
     }
 
     /// Ends the series that another ruler left open of some rules, and that their first evaluation here lacks.
-    pub(crate) fn end_vanished(&self, rules: Vec<usize>, slot_ms: TimestampMs) {
-        self.end_later(HashSet::new(), rules, slot_ms, slot_ms);
+    pub(crate) fn end_vanished(&self, rules_to_look_up: Vec<usize>, slot_ms: TimestampMs) {
+        let ending = PendingEnding { known_series: HashSet::new(), rules_to_look_up, end_ms: slot_ms };
+        self.spawn_ending(ending, slot_ms);
     }
 
-    /// Ends series as of `end_ms`, once a successor has had an interval from `successor_ms` on.
-    fn end_later(
-        &self,
-        listed: HashSet<LabelSet>,
-        unlisted: Vec<usize>,
-        end_ms: TimestampMs,
-        successor_ms: TimestampMs,
-    ) {
-        if listed.is_empty() && unlisted.is_empty() {
+    /// Starts the task that writes the markers once a successor has had an interval from `successor_ms` on.
+    fn spawn_ending(&self, ending: PendingEnding, successor_ms: TimestampMs) {
+        if ending.known_series.is_empty() && ending.rules_to_look_up.is_empty() {
             return;
         }
         let delay =
             marker_delay(&self.session.state(), successor_ms, self.group.interval_ms, TimestampMs::now());
-        let ending = self.clone().wait_and_end(listed, unlisted, end_ms, delay);
+        let task = self.clone().wait_and_end(ending, delay);
         let shutdown = self.context.shutdown();
         self.context.spawn(format!("staleness markers of rule group {}", self.group.key()), async move {
-            shutdown.run_until_cancelled(ending).await;
+            shutdown.run_until_cancelled(task).await;
             Ok::<(), Infallible>(())
         });
     }
@@ -95,21 +100,18 @@ impl GroupEndings {
             return;
         }
         let samples = vec![(end_ms - self.group.query_offset_ms, stale_nan())];
-        let marker = |labels| SeriesWrite { samples: samples.clone(), ..SeriesWrite::new(labels) };
-        let request = WriteRequest { series: series.into_iter().map(marker).collect(), metadata: Vec::new() };
+        let markers = series
+            .into_iter()
+            .map(|labels| SeriesWrite { samples: samples.clone(), ..SeriesWrite::new(labels) });
+        let request = WriteRequest { series: markers.collect(), metadata: Vec::new() };
         // Refused markers are not an error: another rule may write the same series by now.
         if let Err(error) = self.appender.append(request).await {
             self.note_failure(&chain(&error));
         }
     }
 
-    async fn wait_and_end(
-        self,
-        mut series: HashSet<LabelSet>,
-        unlisted: Vec<usize>,
-        end_ms: TimestampMs,
-        delay: Option<Duration>,
-    ) {
+    async fn wait_and_end(self, ending: PendingEnding, delay: Option<Duration>) {
+        let PendingEnding { known_series: mut series, rules_to_look_up, end_ms } = ending;
         let Some(mut delay) = delay else { return self.end_now(series, end_ms).await };
         // The ruler that should have a renamed group may not know it yet.
         if live_rulers(&self.session.state()).len() > 1 {
@@ -117,7 +119,7 @@ impl GroupEndings {
         }
         tokio::time::sleep(delay).await;
         let marker_ms = end_ms - self.group.query_offset_ms;
-        match self.find_left_open(&unlisted, marker_ms).await {
+        match self.find_left_open(&rules_to_look_up, marker_ms).await {
             Ok(left_open) => series.extend(left_open),
             Err(error) => self.note_failure(&error.to_string()),
         }
@@ -134,14 +136,17 @@ impl GroupEndings {
         marker_ms: TimestampMs,
     ) -> Result<Vec<LabelSet>, SampleTimesError> {
         let selectors: Vec<Vec<Matcher>> =
-            rules.iter().flat_map(|index| selectors(&self.group.rules[*index])).collect();
+            rules.iter().flat_map(|index| select_series_of(&self.group.rules[*index])).collect();
         if selectors.is_empty() {
             return Ok(Vec::new());
         }
         let range = TimeRange::new(marker_ms.saturating_sub(LOOKUP_RANGE_MS), marker_ms.saturating_sub(1));
-        let is_slot = |time_ms: &TimestampMs| self.schedule.is_slot(*time_ms + self.group.query_offset_ms);
         let mut idle = self.session.idle_series(&selectors, range).await?;
-        idle.retain(|series| series.times_ms.iter().all(is_slot));
+        // Another group or a sender may write the same metric. Only the times of its samples show whose a series is.
+        let offset_ms = self.group.query_offset_ms;
+        idle.retain(|series| {
+            series.times_ms.iter().all(|time_ms| self.schedule.is_slot(*time_ms + offset_ms))
+        });
         Ok(idle.into_iter().map(|series| series.labels).collect())
     }
 
@@ -178,7 +183,7 @@ impl GroupEndings {
 }
 
 /// Returns selectors for the series that [`is_named_by`] a rule.
-fn selectors(rule: &RuleConfig) -> Vec<Vec<Matcher>> {
+fn select_series_of(rule: &RuleConfig) -> Vec<Vec<Matcher>> {
     match rule {
         RuleConfig::Recording(rule) => vec![vec![Matcher::equal(METRIC_NAME, rule.record.as_str())]],
         RuleConfig::Alerting(rule) => {

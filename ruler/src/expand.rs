@@ -28,7 +28,7 @@ const ROUNDS_MAX: usize = 10;
 /// How many series the results to all templates of a rule may have together.
 const ANSWERED_SERIES_MAX: usize = 1_000_000;
 /// How many queries the templates of a rule may ask for, for all its alerts together.
-const QUESTIONS_MAX: usize = 10_000;
+const QUERIES_MAX: usize = 10_000;
 
 /// The prefix that Prometheus adds to each template. Positions in error texts in annotations include it.
 const DEFINITIONS: &str = "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}\
@@ -46,15 +46,27 @@ pub(crate) struct TemplateExpander {
 /// Templates by label or annotation, or their parse errors.
 type ParsedTemplates<'a> = Vec<(&'a str, Result<AlertTemplate, TemplateError>)>;
 
-/// Alerts of which some templates may have been expanded.
+/// All templates of a rule.
+struct RuleTemplates<'a> {
+    labels: ParsedTemplates<'a>,
+    annotations: ParsedTemplates<'a>,
+}
+
+/// A template cannot be expanded before this query is answered.
+struct NeedsQuery(String);
+
+/// What one round passes on to the next.
 struct ExpansionRound {
     samples: Vec<QuerySample>,
-    found: Vec<Option<FoundAlert>>,
+    /// The alert of each sample, once all its templates are expanded.
+    alerts: Vec<Option<FoundAlert>>,
     results: QueryResults,
     /// Queries that are not answered yet.
     requested: BTreeSet<String>,
     /// The labels that queries add to every series.
-    added: ExternalLabels,
+    added_labels: ExternalLabels,
+    /// In the last round, a template that asks for yet another query fails.
+    is_last: bool,
 }
 
 impl TemplateExpander {
@@ -71,58 +83,67 @@ impl TemplateExpander {
             return Ok(Vec::new());
         }
         let this = Arc::new(self);
-        let mut answered = 0;
-        let found = vec![None; samples.len()];
-        let added =
+        let mut answered_series = 0;
+        let alerts = vec![None; samples.len()];
+        let added_labels =
             if Q::ADDS_EXTERNAL_LABELS { this.external_labels.clone() } else { ExternalLabels::default() };
         let mut round = ExpansionRound {
             samples,
-            found,
+            alerts,
             results: QueryResults::new(),
             requested: BTreeSet::new(),
-            added,
+            added_labels,
+            is_last: false,
         };
         for number in 0..=ROUNDS_MAX {
+            round.is_last = number == ROUNDS_MAX;
             let expander = Arc::clone(&this);
-            let work = service::blocking(move || expander.run(round, number == ROUNDS_MAX));
+            let work = service::blocking(move || expander.run_round(round));
             round = work.await.map_err(|_| RulerError::Worker("expanding templates"))?;
             if round.requested.is_empty() {
                 break;
             }
             for query in std::mem::take(&mut round.requested) {
-                let result = if answered > ANSWERED_SERIES_MAX || round.results.len() >= QUESTIONS_MAX {
+                let result = if answered_series > ANSWERED_SERIES_MAX || round.results.len() >= QUERIES_MAX {
                     Err("the templates of this rule exceed their query limit".to_owned())
                 } else {
-                    this.run_queries(&query, queries).await
+                    this.run_query(&query, queries).await
                 };
-                answered += result.as_ref().map_or(0, Vec::len);
+                answered_series += result.as_ref().map_or(0, Vec::len);
                 round.results.insert(query, result);
             }
         }
-        Ok(round.found.into_iter().flatten().collect())
+        Ok(round.alerts.into_iter().flatten().collect())
     }
 
-    async fn run_queries<Q: RuleQueries>(
+    async fn run_query<Q: RuleQueries>(
         &self,
         query: &str,
         queries: &Q,
     ) -> Result<Vec<templates::QuerySample>, String> {
         let result = queries.ask(query, self.slot_ms).await.map_err(|error| error.to_string())?;
-        let sample = |sample: QuerySample| templates::QuerySample {
-            labels: pairs(&sample.labels),
-            value: float(&sample.value),
-        };
-        Ok(result.into_iter().map(sample).collect())
+        let samples = result.into_iter().map(|sample| templates::QuerySample {
+            labels: to_pairs(&sample.labels),
+            value: to_template_value(&sample.value),
+        });
+        Ok(samples.collect())
     }
 
     /// Expands the remaining templates whose queries are answered. Slow for many alerts.
-    fn run(&self, mut round: ExpansionRound, is_last: bool) -> ExpansionRound {
-        let ExpansionRound { samples, found, results, requested, added } = &mut round;
-        let templates = [self.parse(&self.rule.labels), self.parse(&self.rule.annotations)];
-        for (sample, found) in samples.iter().zip(found).filter(|(_, found)| found.is_none()) {
-            match self.alert(&templates, sample, results, added, is_last) {
-                Ok(alert) => *found = Some(alert),
-                Err(query) => drop(requested.insert(query)),
+    fn run_round(&self, mut round: ExpansionRound) -> ExpansionRound {
+        let templates = RuleTemplates {
+            labels: self.parse(&self.rule.labels),
+            annotations: self.parse(&self.rule.annotations),
+        };
+        for (index, sample) in round.samples.iter().enumerate() {
+            if round.alerts[index].is_some() {
+                continue;
+            }
+            match self.create_alert(&templates, sample, &round) {
+                Ok(alert) => round.alerts[index] = Some(alert),
+                Err(NeedsQuery(query)) => {
+                    round.requested.insert(query);
+                }
             }
         }
         round
@@ -138,52 +159,54 @@ impl TemplateExpander {
         format!("__alert_{}", self.rule.alert)
     }
 
-    /// Creates an alert from one series; or returns the query that one of its templates asks for.
-    fn alert(
+    fn create_alert(
         &self,
-        [labels_of_rule, annotations_of_rule]: &[ParsedTemplates<'_>; 2],
+        templates: &RuleTemplates<'_>,
         sample: &QuerySample,
-        results: &QueryResults,
-        added: &ExternalLabels,
-        is_last: bool,
-    ) -> Result<FoundAlert, String> {
-        let value = float(&sample.value);
+        round: &ExpansionRound,
+    ) -> Result<FoundAlert, NeedsQuery> {
+        let value = to_template_value(&sample.value);
         let external: Vec<(String, String)> =
             self.external_labels.labels().iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let data = AlertData {
-            labels: &pairs(&sample.labels),
+            labels: &to_pairs(&sample.labels),
             external_labels: &external,
             external_url: &self.external_url,
             value,
             now_ms: self.slot_ms.0,
         };
-        let text = |template: &Result<AlertTemplate, TemplateError>| {
-            let expanded = template.as_ref().map_err(TemplateError::clone);
-            self.text(expanded.and_then(|template| template.expand(&data, results)), is_last)
-        };
         let mut labels = sample.labels.to_builder();
         labels.remove(METRIC_NAME);
-        for (name, template) in labels_of_rule {
-            labels.set(*name, text(template)?);
+        for (name, template) in &templates.labels {
+            labels.set(*name, self.expand_template(template, &data, round)?);
         }
         labels.set(ALERT_NAME, &self.rule.alert);
-        let annotations = annotations_of_rule.iter();
-        let annotations = annotations.map(|(name, template)| Ok(((*name).to_owned(), text(template)?)));
-        let annotations = annotations.collect::<Result<BTreeMap<_, _>, String>>()?;
+        let mut annotations = BTreeMap::new();
+        for (name, template) in &templates.annotations {
+            annotations.insert((*name).to_owned(), self.expand_template(template, &data, round)?);
+        }
         // The cluster's labels are not stored on alerts: senders put back those in force.
-        let labels = added.canonical(&labels.build());
+        let labels = round.added_labels.canonical(&labels.build());
         Ok(FoundAlert { labels, annotations: Arc::new(annotations), value })
     }
 
-    /// Returns a template's expansion, or the query that it asks for. A failed template expands to its error message, as in
-    /// Prometheus.
-    fn text(&self, expanded: Result<ExpandOutcome, TemplateError>, is_last: bool) -> Result<String, String> {
+    /// A template that fails expands to its error message, as in Prometheus.
+    fn expand_template(
+        &self,
+        template: &Result<AlertTemplate, TemplateError>,
+        data: &AlertData<'_>,
+        round: &ExpansionRound,
+    ) -> Result<String, NeedsQuery> {
+        let expanded = match template {
+            Ok(template) => template.expand(data, &round.results),
+            Err(error) => Err(error.clone()),
+        };
         let reason = match expanded {
             Ok(ExpandOutcome::Text(text)) => {
                 self.metrics.expansions.inc();
                 return Ok(text);
             }
-            Ok(ExpandOutcome::Asks(query)) if !is_last => return Err(query),
+            Ok(ExpandOutcome::Asks(query)) if !round.is_last => return Err(NeedsQuery(query)),
             Ok(ExpandOutcome::Asks(_)) => format!("it asks for more than {ROUNDS_MAX} queries"),
             Err(error) if error.line == 1 => {
                 TemplateError { column: error.column + DEFINITIONS.len(), ..error }.to_string()
@@ -203,17 +226,17 @@ pub(crate) fn check_templates(rule: &AlertingRule) -> impl Iterator<Item = (Stri
     let name = format!("__alert_{}", rule.alert);
     let labels = rule.labels.iter().map(|(label, text)| (format!("label {label:?}"), text));
     let annotations = rule.annotations.iter().map(|(label, text)| (format!("annotation {label:?}"), text));
-    labels.chain(annotations).filter_map(move |(index, text)| {
-        templates::check_alert_template(&name, text).err().map(|error| (index, error))
+    labels.chain(annotations).filter_map(move |(location, text)| {
+        templates::check_alert_template(&name, text).err().map(|error| (location, error))
     })
 }
 
-fn pairs(labels: &LabelSet) -> Vec<(String, String)> {
+fn to_pairs(labels: &LabelSet) -> Vec<(String, String)> {
     labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// Returns the value that templates see; a histogram has none for them.
-fn float(value: &SampleValue) -> f64 {
+fn to_template_value(value: &SampleValue) -> f64 {
     match value {
         SampleValue::Float(value) => *value,
         SampleValue::Histogram(_) => 0.0,

@@ -36,9 +36,11 @@ impl DataGaps {
         let mut latest = self.seen.lock();
         latest.watched_since_ms.get_or_insert(now_ms);
         if is_gap {
-            let open = latest.range.filter(|_| latest.is_open);
-            latest.range =
-                Some(TimeRange::new(open.map_or(now_ms - NOTICED_AFTER_MS, |open| open.start), now_ms));
+            let start_ms = match latest.range {
+                Some(range) if latest.is_open => range.start,
+                _ => now_ms - NOTICED_AFTER_MS,
+            };
+            latest.range = Some(TimeRange::new(start_ms, now_ms));
         }
         latest.is_open = is_gap;
     }
@@ -51,19 +53,24 @@ impl DataGaps {
 
     /// Asks the other rulers, once. An outage may have killed this one, which then takes its groups back from those that saw it.
     pub(crate) async fn inherit(&self, session: &ClusterSession) {
-        let latest = async || {
-            let gaps = ask_others(session).await.into_iter().filter_map(|response| response.last_gap);
-            gaps.map(|gap| TimeRange::from_ms(gap.start_ms, gap.end_ms)).max_by_key(|gap| gap.end)
-        };
-        self.inherited.get_or_init(latest).await;
+        self.inherited.get_or_init(|| ask_for_latest_gap(session)).await;
     }
 
     /// Returns the latest gap, which may still grow.
     pub(crate) fn last(&self) -> Option<TimeRange> {
         let inherited = self.inherited.get().copied().flatten();
         let Some(seen) = self.seen.lock().range else { return inherited };
-        // A ruler that starts during an outage sees only its end.
-        let same = inherited.filter(|inherited| inherited.end >= seen.start);
-        Some(TimeRange::new(same.map_or(seen.start, |same| same.start.min(seen.start)), seen.end))
+        match inherited {
+            // A ruler that starts during an outage sees only its end.
+            Some(inherited) if inherited.end >= seen.start => {
+                Some(TimeRange::new(inherited.start.min(seen.start), seen.end))
+            }
+            _ => Some(seen),
+        }
     }
+}
+
+async fn ask_for_latest_gap(session: &ClusterSession) -> Option<TimeRange> {
+    let gaps = ask_others(session).await.into_iter().filter_map(|response| response.last_gap);
+    gaps.map(|gap| TimeRange::from_ms(gap.start_ms, gap.end_ms)).max_by_key(|gap| gap.end)
 }

@@ -38,9 +38,10 @@ struct ParsedRule<'a> {
 
 impl GroupInputs {
     pub(crate) fn from_rules(rules: &[RuleConfig], options: ParserOptions) -> Self {
-        let parse =
-            |rule| ParsedRule { rule, expr: promql::parse_with(RuleConfig::expr(rule), options).ok() };
-        let parsed: Vec<ParsedRule<'_>> = rules.iter().map(parse).collect();
+        let parsed: Vec<ParsedRule<'_>> = rules
+            .iter()
+            .map(|rule| ParsedRule { rule, expr: promql::parse_with(rule.expr(), options).ok() })
+            .collect();
         let mut independent: Vec<Range<usize>> = Vec::new();
         for (index, rule) in parsed.iter().enumerate() {
             match independent.last_mut() {
@@ -98,23 +99,28 @@ impl ParsedRule<'_> {
         }
     }
 
+    /// When in doubt, this says yes: the two rules then only run one after the other.
     fn may_read(&self, metric: &str) -> bool {
-        let selects = |matchers: &[Matcher]| {
-            matchers.iter().all(|matcher| &*matcher.name != METRIC_NAME || matcher.matches(metric))
-        };
-        let is_in_template = match self.rule {
-            RuleConfig::Alerting(rule) => {
-                rule.labels.values().chain(rule.annotations.values()).any(|text| text.contains("query"))
-            }
-            RuleConfig::Recording(_) => false,
-        };
-        let calls_info = |expr: &Expr| {
-            expr.nodes()
-                .any(|(_, node)| matches!(&node.kind, NodeKind::Call(function, _) if function.name == "info"))
-        };
-        is_in_template
-            || self.expr.as_ref().is_none_or(|expr| expr.selectors().any(selects) || calls_info(expr))
+        let Some(expr) = &self.expr else { return true };
+        self.may_query_in_template()
+            || calls_info(expr)
+            || expr.selectors().any(|selector| may_select(selector, metric))
     }
+
+    /// A template can build its query at run time, so it may read anything.
+    fn may_query_in_template(&self) -> bool {
+        let RuleConfig::Alerting(rule) = self.rule else { return false };
+        rule.labels.values().chain(rule.annotations.values()).any(|text| text.contains("query"))
+    }
+}
+
+fn may_select(selector: &[Matcher], metric: &str) -> bool {
+    selector.iter().all(|matcher| &*matcher.name != METRIC_NAME || matcher.matches(metric))
+}
+
+/// `info()` reads series that no selector names.
+fn calls_info(expr: &Expr) -> bool {
+    expr.nodes().any(|(_, node)| matches!(&node.kind, NodeKind::Call(function, _) if function.name == "info"))
 }
 
 /// Returns whether all series of a rule have this value of a label: it is no template, and leaves no room for an external label.

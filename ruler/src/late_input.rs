@@ -39,9 +39,12 @@ impl LateInput {
         let arrivals = self.arrivals.list_after(self.seen_number);
         self.seen_number = arrivals.last()?.number;
         let metrics = self.list_metrics();
-        let mut oldest_ms = None;
+        if metrics.is_empty() {
+            return None;
+        }
+        let mut late_slots_ms = Vec::new();
         let mut answered = BTreeSet::new();
-        for arrival in arrivals.iter().filter(|_| !metrics.is_empty()) {
+        for arrival in &arrivals {
             let shard = arrival.since.shard();
             // An answer covers the shard's later arrivals too.
             if answered.contains(&shard) {
@@ -56,11 +59,11 @@ impl LateInput {
             // A group with an offset has not read samples that are late by less than that.
             let slot_ms = until_ms.saturating_add(self.group.query_offset_ms);
             if until_ms < arrival.late_before_ms && slot_ms < arrival.late_before_ms + LATE_MS {
-                oldest_ms = oldest_ms.into_iter().chain([slot_ms]).min();
+                late_slots_ms.push(slot_ms);
                 answered.insert(shard);
             }
         }
-        oldest_ms
+        late_slots_ms.into_iter().min()
     }
 
     /// Returns the metrics that the recording rules name. The result of another rule stands for the metrics that it is computed from.

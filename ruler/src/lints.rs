@@ -7,46 +7,49 @@ use templates::{ValueUse, value_use};
 /// Returns a warning, with its location, for each doubtful construct in a file's alerting rules. `interval_ms` is the default
 /// evaluation interval; `None` if unknown.
 pub fn lints(file: &RuleFile, interval_ms: Option<u64>) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut warnings = Vec::new();
     for group in &file.groups {
         for rule in &group.rules {
             let config::rules::RuleConfig::Alerting(rule) = rule else { continue };
             let location = format!("{}: group {:?}, rule {:?}", rule.position, group.name, rule.alert);
-            let lints = for_rule(rule, group, group.interval_ms.or(interval_ms));
-            found.extend(lints.into_iter().map(|lint| format!("{location}: {lint}")));
+            let lints = lint_rule(rule, group, group.interval_ms.or(interval_ms));
+            warnings.extend(lints.into_iter().map(|lint| format!("{location}: {lint}")));
         }
     }
-    found
+    warnings
 }
 
-fn for_rule(rule: &AlertingRule, group: &RuleGroup, interval_ms: Option<u64>) -> Vec<String> {
-    let mut found = Vec::new();
+fn lint_rule(rule: &AlertingRule, group: &RuleGroup, interval_ms: Option<u64>) -> Vec<String> {
+    let mut warnings = Vec::new();
     // Invalid templates were reported when the file was read.
     let used = |text: &String| value_use("", text).unwrap_or_default();
-    let of_group = group.labels.iter().filter(|(name, _)| !rule.labels.contains_key(*name));
-    for (name, text) in rule.labels.iter().chain(of_group) {
+    let group_labels = group.labels.iter().filter(|(name, _)| !rule.labels.contains_key(*name));
+    for (name, text) in rule.labels.iter().chain(group_labels) {
         let ValueUse { is_printed, integer_comparisons } = used(text);
         if is_printed {
-            found.push(format!(
+            warnings.push(format!(
                 "label {name:?} contains $value: with each new value the alert ends and another one begins; use an annotation"
             ));
         }
-        found.extend(integer_comparisons.iter().map(|comparison| compared("label", name, comparison)));
+        warnings.extend(
+            integer_comparisons.iter().map(|comparison| describe_comparison("label", name, comparison)),
+        );
     }
     for (name, text) in &rule.annotations {
         let comparisons = used(text).integer_comparisons;
-        found.extend(comparisons.iter().map(|comparison| compared("annotation", name, comparison)));
+        warnings
+            .extend(comparisons.iter().map(|comparison| describe_comparison("annotation", name, comparison)));
     }
     if let Some(interval_ms) = interval_ms.filter(|interval_ms| (1..*interval_ms).contains(&rule.for_ms)) {
         let [for_ms, interval] = [rule.for_ms, interval_ms].map(format_duration_ms);
-        found.push(format!(
+        warnings.push(format!(
             "for ({for_ms}) is shorter than the evaluation interval: the alert fires after {interval}"
         ));
     }
-    found
+    warnings
 }
 
-fn compared(what: &str, name: &str, comparison: &str) -> String {
+fn describe_comparison(what: &str, name: &str, comparison: &str) -> String {
     format!(
         "{what} {name:?} compares $value with a whole number, which fails: write 1.0 for 1 in {comparison:?}"
     )

@@ -18,10 +18,10 @@ use crate::load::LoadedGroup;
 use crate::senders::{AlertSenders, SendRight};
 
 /// How long alerts keep firing after this process has lost the cluster, unless a successor updates them.
-const LAST_WORD_HOLDS_MS: i64 = 3_600_000;
+const LAST_NOTICE_VALIDITY_MS: i64 = 3_600_000;
 /// How late a lapsed membership may be noticed for its alerts still to be sent one last time: the cluster gives the group to no
 /// other ruler before the lease has run out.
-const LAST_WORD_WITHIN: Duration = Duration::from_secs(1);
+const LAST_NOTICE_DELAY_MAX: Duration = Duration::from_secs(1);
 /// How often a group with firing alerts shows in the alert state that it has a ruler. Notifiers end the alerts of a group without one, and
 /// a ruler that starts later overestimates the gap since then by at most this much.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(10);
@@ -68,14 +68,14 @@ impl GroupNotices {
     /// Sends the alerts of a rule that are due.
     pub(crate) async fn send_due(
         &self,
-        index: (usize, &AlertingRule),
+        (index, rule): (usize, &AlertingRule),
         memory: &SharedMemory,
         at_ms: TimestampMs,
         (membership, epoch): (LiveMembership, Epoch),
     ) {
-        let notices = memory.lock().notices(at_ms, &self.options(index), &self.settings.times);
+        let notices = memory.lock().notices(at_ms, &self.options((index, rule)), &self.settings.times);
         let lease = LeaseFence { lease: self.group.lease(), epoch };
-        self.send(index.1, notices, SendRight::Holder { membership, lease }).await;
+        self.send(rule, notices, SendRight::Holder { membership, lease }).await;
     }
 
     async fn send(&self, rule: &AlertingRule, notices: Vec<AlertNotice>, right: SendRight) {
@@ -92,33 +92,35 @@ impl GroupNotices {
 impl HeldNotices {
     /// Keeps the alerts of rules firing that fail, hang or wait for others. Runs beside the evaluations until it is dropped.
     pub(crate) async fn keep_firing(&self) -> Infallible {
-        let resend = async {
-            // An eighth of the validity: a notice is replaced long before it ends.
-            let check_ms = (self.notices.settings.times.validity_ms(self.notices.group.interval_ms) / 8)
-                .max(RESEND_CHECK_MS_MIN);
-            loop {
-                let now_ms = TimestampMs::now();
-                for (index, memory) in self.prolonged() {
-                    let evaluated_ms = memory.lock().evaluated_ms();
-                    if evaluated_ms
-                        .is_some_and(|at_ms| now_ms - at_ms > self.notices.group.interval_ms + check_ms)
-                    {
-                        self.notices.send_due(index, memory, now_ms, self.right).await;
-                    }
-                }
-                tokio::time::sleep(Duration::from_millis(check_ms as u64)).await;
-            }
-        };
+        let (_, epoch) = self.right;
         tokio::select! {
-            never = resend => never,
-            never = self.touch_state(self.right.1) => never,
+            never = self.resend_overdue() => never,
+            never = self.touch_state(epoch) => never,
         }
     }
 
+    /// Sends the alerts of rules whose next evaluation is overdue, for the Alertmanagers that get them from this ruler.
+    async fn resend_overdue(&self) -> Infallible {
+        let interval_ms = self.notices.group.interval_ms;
+        // An eighth of the validity: a notice is replaced long before it ends.
+        let check_ms = (self.notices.settings.times.validity_ms(interval_ms) / 8).max(RESEND_CHECK_MS_MIN);
+        loop {
+            let now_ms = TimestampMs::now();
+            for (rule, memory) in self.list_prolonged_rules() {
+                let evaluated_ms = memory.lock().evaluated_ms();
+                if evaluated_ms.is_some_and(|at_ms| now_ms - at_ms > interval_ms + check_ms) {
+                    self.notices.send_due(rule, memory, now_ms, self.right).await;
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(check_ms as u64)).await;
+        }
+    }
+
+    /// Shows that the group still has a ruler, for the built-in Alertmanager, which reads the alert state.
     async fn touch_state(&self, epoch: Epoch) -> Infallible {
         loop {
             tokio::time::sleep(TOUCH_INTERVAL).await;
-            let has_alerts = self.prolonged().iter().any(|(_, memory)| {
+            let has_alerts = self.list_prolonged_rules().iter().any(|(_, memory)| {
                 memory.lock().active().any(|(_, alert)| alert.stage.state() == AlertState::Firing)
             });
             if has_alerts && self.notices.session.state().level >= ClusterLevel::ALERT_STATE {
@@ -137,25 +139,27 @@ impl HeldNotices {
     pub(crate) async fn note_lapse(&self, lapsed_for: Duration) {
         // Queued notices are dropped during a lapse, so the next evaluation sends all of them again.
         self.memories.iter().for_each(|(_, memory)| memory.lock().reset_notices());
-        if lapsed_for >= LAST_WORD_WITHIN {
+        if lapsed_for >= LAST_NOTICE_DELAY_MAX {
             return;
         }
-        let ends_at_ms = TimestampMs::now() + LAST_WORD_HOLDS_MS;
-        for ((_, rule), memory) in self.prolonged() {
+        let ends_at_ms = TimestampMs::now() + LAST_NOTICE_VALIDITY_MS;
+        for ((_, rule), memory) in self.list_prolonged_rules() {
             let notices = memory.lock().last_notices(ends_at_ms);
             self.notices.send(rule, notices, SendRight::Anyone).await;
         }
     }
 
     /// Returns the rules whose alerts outlast their evaluations: all but heartbeats.
-    fn prolonged(&self) -> Vec<((usize, &AlertingRule), &SharedMemory)> {
-        let prolonged =
-            self.memories.iter().filter_map(|(index, memory)| match &self.notices.group.rules[*index] {
-                RuleConfig::Alerting(rule) if !self.notices.group.inputs.rules[*index].is_heartbeat => {
-                    Some(((*index, rule), memory))
-                }
-                _ => None,
-            });
-        prolonged.collect()
+    fn list_prolonged_rules(&self) -> Vec<((usize, &AlertingRule), &SharedMemory)> {
+        let group = &self.notices.group;
+        let mut rules = Vec::new();
+        for (index, memory) in &self.memories {
+            if let RuleConfig::Alerting(rule) = &group.rules[*index]
+                && !group.inputs.rules[*index].is_heartbeat
+            {
+                rules.push(((*index, rule), memory));
+            }
+        }
+        rules
     }
 }

@@ -34,6 +34,35 @@ struct ControlOutage {
     is_only_here: bool,
 }
 
+impl ControlOutage {
+    fn begin() -> Self {
+        let since = Instant::now();
+        Self { since, next_resend: since + RESEND_AFTER, is_only_here: false }
+    }
+
+    /// Keeps the alerts of all groups firing, unless another ruler still evaluates rules.
+    async fn resend_if_due(&mut self, groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) {
+        let now = Instant::now();
+        if now < self.next_resend {
+            return;
+        }
+        self.next_resend = now + RESEND_INTERVAL;
+        self.is_only_here = another_evaluates(&groups.ports.session).await;
+        if !self.is_only_here {
+            let states = known.borrow().states.clone();
+            resend_firing_alerts(groups, &states.rules).await;
+        }
+    }
+
+    /// Returns the cause of the alarm about this outage, once it has lasted long enough.
+    fn alarm_cause(&self, session: &ClusterSession) -> Option<AlarmCause> {
+        (self.since.elapsed().as_millis() as i64 >= Alarm::OUTAGE_ALARM_DELAY_MS).then(|| AlarmCause {
+            alarm: Alarm::ControlGroupUnavailable.name().to_owned(),
+            text: format!("ruler {} cannot reach a majority of the ingesters", session.config().name),
+        })
+    }
+}
+
 /// Runs until it is dropped.
 pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
     groups.ports.senders.wait_configured().await;
@@ -45,11 +74,11 @@ pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
     };
     tokio::select! {
         never = follow => never,
-        never = send(groups, &known) => never,
+        never = keep_sending(groups, &known) => never,
     }
 }
 
-async fn send(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infallible {
+async fn keep_sending(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infallible {
     let session = &groups.ports.session;
     let mut alarms = ClusterAlarms::default();
     // Kept apart, because no other ruler may know of this one, and so none would end it.
@@ -61,29 +90,14 @@ async fn send(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infa
         if session.membership().is_some() {
             outage = None;
         } else {
-            let since = Instant::now();
-            let outage = outage.get_or_insert(ControlOutage {
-                since,
-                next_resend: since + RESEND_AFTER,
-                is_only_here: false,
-            });
-            if since >= outage.next_resend {
-                outage.next_resend = since + RESEND_INTERVAL;
-                outage.is_only_here = another_evaluates(session).await;
-                if !outage.is_only_here {
-                    let states = known.borrow().states.clone();
-                    resend(groups, &states.rules).await;
-                }
-            }
+            let outage = outage.get_or_insert_with(ControlOutage::begin);
+            outage.resend_if_due(groups, known).await;
             if outage.is_only_here {
                 // The others send the alarms, and know when they end.
                 causes.clear();
                 alarms = ClusterAlarms::default();
-            } else if outage.since.elapsed().as_millis() as i64 >= Alarm::OUTAGE_ALARM_DELAY_MS {
-                let text =
-                    format!("ruler {} cannot reach a majority of the ingesters", session.config().name);
-                outage_cause =
-                    Some(AlarmCause { alarm: Alarm::ControlGroupUnavailable.name().to_owned(), text });
+            } else {
+                outage_cause = outage.alarm_cause(session);
             }
         }
         send_alarms(groups, &mut alarms, &causes).await;
@@ -103,7 +117,7 @@ async fn send_alarms(groups: &GroupWorkers, alarms: &mut ClusterAlarms, causes: 
 }
 
 /// Sends the firing alerts of the configured rules as the alert state last had them, except heartbeats.
-async fn resend(groups: &GroupWorkers, state: &AlertingState) {
+async fn resend_firing_alerts(groups: &GroupWorkers, state: &AlertingState) {
     let labels = groups.alert_settings().labels_in(&groups.ports.session.state());
     let ends_at_ms = TimestampMs::now() + VALID_MS;
     for (group, _) in groups.with_rules() {
@@ -115,6 +129,7 @@ async fn resend(groups: &GroupWorkers, state: &AlertingState) {
             };
             let notices =
                 rule.alerts.iter().filter_map(|(labels, stored)| rule.notice(labels, stored, ends_at_ms));
+            // The notice of a resolved alert has its own end.
             let firing = notices.filter(|notice| notice.ends_at_ms == ends_at_ms).collect();
             groups
                 .ports

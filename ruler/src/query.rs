@@ -86,7 +86,7 @@ impl LiveQueriers {
                 .await
         });
         let (address, response) = answer.await?;
-        decode(&address, response)
+        decode_response(&address, response)
     }
 
     /// Asks at which of a group's slots the input of a query is incomplete. The times of the response have the group's offset.
@@ -141,9 +141,9 @@ impl LiveQueriers {
         query: &str,
         call: impl Fn(Channel) -> F,
     ) -> Result<(String, T), RulerError> {
-        let mut last =
+        let mut last_error =
             RulerError::Query { kind: ErrorKind::Unavailable, message: "no querier is live".to_owned() };
-        for address in self.addresses() {
+        for address in self.preferred_addresses() {
             let status = match self.ask_one(&address, &call).await {
                 Ok(response) => return Ok((address, response.into_inner())),
                 // During an upgrade, another querier may know the method, or this one will soon.
@@ -154,13 +154,14 @@ impl LiveQueriers {
             };
             let kind = kind_of_status(&status);
             let message = format!("{address}: {}", status.message());
+            // Every querier would refuse an invalid or too large query.
             if !row_of(kind).retry {
                 return Err(RulerError::Query { kind, message: status.message().to_owned() });
             }
             warn!(address, query, error = status.message(), "querier not responding; trying the next one");
-            last = RulerError::Query { kind, message };
+            last_error = RulerError::Query { kind, message };
         }
-        Err(last)
+        Err(last_error)
     }
 
     fn scope(&self) -> WireScope {
@@ -171,12 +172,11 @@ impl LiveQueriers {
         }
     }
 
+    /// Returns what a tenant's rules are restricted to; `None` for rules that may read everything.
     fn tenant(&self) -> Result<Option<RuleTenant>, RulerError> {
-        let Some((owner, scope)) =
-            self.owner.as_ref().and_then(|owner| Some((owner, owner.readable.limited()?)))
-        else {
-            return Ok(None);
-        };
+        let Some(owner) = &self.owner else { return Ok(None) };
+        let Some(scope) = owner.readable.limited() else { return Ok(None) };
+        // An older querier would ignore the restriction, and answer with the series of all tenants.
         if self.session.state().level < ClusterLevel::TENANTS {
             let message =
                 "rules of tenants need cluster level 4: finish the upgrade (norn admin level)".to_owned();
@@ -186,7 +186,7 @@ impl LiveQueriers {
         Ok(Some(RuleTenant { name: owner.tenant.clone(), label: owner.label.clone(), values }))
     }
 
-    fn addresses(&self) -> Vec<String> {
+    fn preferred_addresses(&self) -> Vec<String> {
         let state = self.session.state();
         let live = state.live(MemberRole::Querier).map(|member| member.node);
         let preferred = rendezvous::preference(self.key.as_bytes(), live);
@@ -205,11 +205,13 @@ impl LiveQueriers {
             tokio::select! {
                 biased;
                 response = first => response,
+                // The link is broken, and a call on it would hang until the timeout.
                 () = paths.replaced(&path) => call(self.open(&paths.to(address))?).await,
             }
         };
-        let late = |_| Status::new(Code::DeadlineExceeded, "no answer in time");
-        let response = tokio::time::timeout(self.timeout, call).await.map_err(late)?;
+        let Ok(response) = tokio::time::timeout(self.timeout, call).await else {
+            return Err(Status::deadline_exceeded("no answer in time"));
+        };
         if response.as_ref().is_err_and(is_unreachable) {
             paths.suspect(address);
         }
@@ -237,19 +239,20 @@ fn malformed(address: &str, what: &str, error: &dyn std::fmt::Display) -> RulerE
     }
 }
 
-fn decode(address: &str, response: InstantResponse) -> Result<Vec<QuerySample>, RulerError> {
+fn decode_response(address: &str, response: InstantResponse) -> Result<Vec<QuerySample>, RulerError> {
     for warning in &response.warnings {
         warn!(address, warning, "rule query returned a warning");
     }
-    let sample = |sample: proto::query::Sample| {
-        let labels =
-            LabelSet::from_bytes(&sample.labels).map_err(|error| malformed(address, "label set", &error))?;
-        if sample.histogram.is_empty() {
-            return Ok(QuerySample { labels, value: SampleValue::Float(sample.value) });
-        }
-        let histogram = FloatHistogram::read_from(&mut ByteCursor::new(&sample.histogram));
-        let histogram = histogram.map_err(|error| malformed(address, "histogram", &error))?;
-        Ok(QuerySample { labels, value: SampleValue::Histogram(Arc::new(histogram)) })
-    };
-    response.samples.into_iter().map(sample).collect()
+    response.samples.into_iter().map(|sample| decode_sample(address, &sample)).collect()
+}
+
+fn decode_sample(address: &str, sample: &proto::query::Sample) -> Result<QuerySample, RulerError> {
+    let labels =
+        LabelSet::from_bytes(&sample.labels).map_err(|error| malformed(address, "label set", &error))?;
+    if sample.histogram.is_empty() {
+        return Ok(QuerySample { labels, value: SampleValue::Float(sample.value) });
+    }
+    let histogram = FloatHistogram::read_from(&mut ByteCursor::new(&sample.histogram));
+    let histogram = histogram.map_err(|error| malformed(address, "histogram", &error))?;
+    Ok(QuerySample { labels, value: SampleValue::Histogram(Arc::new(histogram)) })
 }

@@ -62,14 +62,14 @@ pub(crate) async fn append(
     if series.is_empty() {
         return Ok(AppendOutcome::default());
     }
-    let write = |(labels, value)| match value {
-        SampleValue::Float(value) => {
-            SeriesWrite { samples: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
-        }
-        SampleValue::Histogram(value) => {
-            SeriesWrite { histograms: vec![(time_ms, value)], ..SeriesWrite::new(labels) }
-        }
-    };
-    let request = WriteRequest { series: series.into_iter().map(write).collect(), metadata: Vec::new() };
-    appender.append(request).await
+    let series = series.into_iter().map(|(labels, value)| to_series_write(labels, time_ms, value)).collect();
+    appender.append(WriteRequest { series, metadata: Vec::new() }).await
+}
+
+fn to_series_write(labels: LabelSet, time_ms: TimestampMs, value: SampleValue) -> SeriesWrite {
+    let empty = SeriesWrite::new(labels);
+    match value {
+        SampleValue::Float(value) => SeriesWrite { samples: vec![(time_ms, value)], ..empty },
+        SampleValue::Histogram(value) => SeriesWrite { histograms: vec![(time_ms, value)], ..empty },
+    }
 }

@@ -109,13 +109,9 @@ impl RuleTester {
         options: RuleTestOptions,
     ) -> Self {
         let config = RulerConfig::default();
-        let named = files.iter().map(|(name, file)| NamedFile {
-            name: name.clone(),
-            file: file.clone(),
-            owner: None,
-        });
         let mut groups = Vec::new();
-        for file in named {
+        for (name, file) in files {
+            let file = NamedFile { name: name.clone(), file: file.clone(), owner: None };
             groups.extend(resolve(&file, &config).map(|group| {
                 let rules = group.rules.iter().map(|_| RuleProgress::default()).collect();
                 (group, rules)
@@ -138,16 +134,12 @@ impl RuleTester {
                 let series =
                     progress.evaluate(rule, (slot_ms, time_ms), group.limit, options, &queries).await;
                 drop(queries);
-                let stored = series.map_err(|error| chain(&error));
-                let stored = stored.and_then(|series| {
-                    progress.store(memory, series, time_ms).map_err(|error| chain(&error))
-                });
+                let stored = match series {
+                    Ok(series) => progress.store(memory, series, time_ms).map_err(|error| chain(&error)),
+                    Err(error) => Err(chain(&error)),
+                };
                 if let Err(reason) = stored {
-                    let rule = match rule {
-                        RuleConfig::Recording(rule) => rule.record.clone(),
-                        RuleConfig::Alerting(rule) => rule.alert.clone(),
-                    };
-                    failures.push(RuleFailure { rule, slot_ms, reason });
+                    failures.push(RuleFailure { rule: rule.name().to_owned(), slot_ms, reason });
                 }
             }
         }
@@ -157,9 +149,9 @@ impl RuleTester {
     /// Returns the firing alerts with this name, from all groups.
     pub fn firing(&self, name: &str) -> Vec<(LabelSet, AlertAnnotations)> {
         let rules = self.groups.iter().flat_map(|(group, rules)| group.rules.iter().zip(rules));
-        let meant =
+        let with_name =
             rules.filter(|(rule, _)| matches!(rule, RuleConfig::Alerting(rule) if rule.alert == name));
-        let active = meant.flat_map(|(_, progress)| progress.alerts.active());
+        let active = with_name.flat_map(|(_, progress)| progress.alerts.active());
         let firing = active.filter(|(_, alert)| alert.stage.state() == AlertState::Firing);
         firing.map(|(labels, alert)| (labels.clone(), Arc::clone(&alert.annotations))).collect()
     }
@@ -180,14 +172,13 @@ impl RuleProgress {
         options: &RuleTestOptions,
         queries: &MemoryQueries<'_>,
     ) -> Result<Vec<(LabelSet, SampleValue)>, RulerError> {
+        let result = queries.ask(rule.expr(), time_ms).await?;
         let rule = match rule {
             RuleConfig::Recording(rule) => {
-                let result = queries.ask(&rule.expr, time_ms).await?;
                 return name_results(result, rule, &ExternalLabels::default(), limit);
             }
             RuleConfig::Alerting(rule) => rule,
         };
-        let result = queries.ask(&rule.expr, time_ms).await?;
         let expander = TemplateExpander {
             rule: rule.clone(),
             external_labels: ExternalLabels::new(&options.external_labels),

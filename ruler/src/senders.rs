@@ -19,11 +19,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::AlertNotice;
-use config::RelabelRule;
+use config::{HttpUrl, RelabelRule};
 use discovery::kubernetes::KubernetesClusters;
-use discovery::{AlertingConfig, DiscoveryConfig, DiscoverySet};
+use discovery::{AlertingConfig, AlertmanagersConfig, DiscoveryConfig, DiscoverySet};
 use http_client::{HttpClientSettings, StreamDialer};
-use model::TimestampMs;
+use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
 use scrape::{RelabelResult, relabel};
 use service::ServiceContext;
@@ -50,7 +50,7 @@ pub(crate) struct AlertSenders {
     capacity: usize,
     dialer: StreamDialer,
     alerting: watch::Sender<AlertingConfig>,
-    present: Mutex<CurrentSenders>,
+    current: Mutex<CurrentSenders>,
 }
 
 /// The current Alertmanagers.
@@ -81,8 +81,8 @@ impl AlertSenders {
         dialer: StreamDialer,
     ) -> Arc<Self> {
         let alerting = watch::Sender::default();
-        let present = Mutex::default();
-        Arc::new(Self { context, session, metrics, capacity, dialer, alerting, present })
+        let current = Mutex::default();
+        Arc::new(Self { context, session, metrics, capacity, dialer, alerting, current })
     }
 
     /// Replaces the alerting configuration.
@@ -98,9 +98,9 @@ impl AlertSenders {
 
     /// Returns the known Alertmanagers.
     pub(crate) fn known(&self) -> KnownAlertmanagers {
-        let present = self.present.lock();
-        let active = present.senders.iter().map(|(endpoint, _)| endpoint.url.to_string()).collect();
-        KnownAlertmanagers { active, dropped: present.endpoints.dropped.clone() }
+        let current = self.current.lock();
+        let active = current.senders.iter().map(|(endpoint, _)| endpoint.url.to_string()).collect();
+        KnownAlertmanagers { active, dropped: current.endpoints.dropped.clone() }
     }
 
     /// Keeps the senders in line with the configuration and discovery, until shutdown.
@@ -117,7 +117,7 @@ impl AlertSenders {
                 self.replace(config, endpoints);
                 tokio::select! {
                     () = discoveries.changed() => tokio::time::sleep(GATHER_PAUSE).await,
-                    // The sender lives as long as this.
+                    // The channel cannot close, since `self` has its other end.
                     changed = alerting.changed() => drop(changed),
                 }
             }
@@ -129,54 +129,60 @@ impl AlertSenders {
     /// Updates the senders to match the endpoints. A sender whose Alertmanager remains keeps running, unless its settings
     /// changed.
     fn replace(&self, alerting: AlertingConfig, endpoints: AlertmanagerEndpoints) {
-        let mut present = self.present.lock();
-        for error in endpoints.errors.iter().filter(|error| !present.endpoints.errors.contains(error)) {
+        let mut current = self.current.lock();
+        for error in endpoints.errors.iter().filter(|error| !current.endpoints.errors.contains(error)) {
             warn!(error, "ignoring an invalid Alertmanager");
         }
-        let mut before = std::mem::take(&mut present.senders);
+        let mut old_senders = std::mem::take(&mut current.senders);
         for endpoint in &endpoints.active {
             let config = &alerting.alertmanagers[endpoint.entry];
-            let known = before.iter().position(|(known, _)| known.url == endpoint.url);
-            let known = known.map(|at| before.remove(at));
-            let is_same = |(known, _): &(AlertmanagerEndpoint, Arc<AlertSender>)| {
-                let before = &present.alerting.alertmanagers[known.entry];
-                (&before.http, before.timeout_ms) == (&config.http, config.timeout_ms)
-            };
-            let sender = match known {
-                Some(known) if is_same(&known) => known.1,
-                known => {
-                    let metrics = self.metrics.sender(&endpoint.url);
-                    let over = self.context.shutdown().child_token();
-                    let sender =
-                        Arc::new(AlertSender::new(endpoint.url.clone(), self.capacity, metrics, over));
-                    if let Some((_, before)) = known {
-                        before.over.cancel();
-                        sender.put(before.take_queue().into_messages());
-                    }
-                    let timeout = Duration::from_millis(config.timeout_ms);
-                    let client = HttpClientSettings::dialing(&config.http, self.dialer.clone());
-                    let run = Arc::clone(&sender).run(Arc::clone(&self.session), client, timeout);
-                    self.context.spawn(format!("sender to {}", endpoint.url), run);
+            let position = old_senders.iter().position(|(old, _)| old.url == endpoint.url);
+            let sender = match position.map(|position| old_senders.remove(position)) {
+                Some((old, sender)) if connects_alike(&current.alerting.alertmanagers[old.entry], config) => {
                     sender
                 }
+                Some((_, sender)) => self.start_sender(&endpoint.url, config, Some(&sender)),
+                None => self.start_sender(&endpoint.url, config, None),
             };
-            present.senders.push((endpoint.clone(), sender));
+            current.senders.push((endpoint.clone(), sender));
         }
-        for (endpoint, gone) in before {
-            gone.over.cancel();
+        for (endpoint, sender) in old_senders {
+            sender.stop.cancel();
             self.metrics.forget(&endpoint.url);
         }
-        self.metrics.alertmanagers.set(present.senders.len() as i64);
-        (present.alerting, present.endpoints) = (alerting, endpoints);
-        if !present.senders.is_empty() || !present.endpoints.is_waiting {
-            let waiting: Vec<AlertMessage> = std::mem::take(&mut present.waiting).into_messages().collect();
-            present.put(&waiting);
+        self.metrics.alertmanagers.set(current.senders.len() as i64);
+        current.alerting = alerting;
+        current.endpoints = endpoints;
+        // Early alerts go to the first Alertmanagers that are found, or nowhere once it is certain that there are none.
+        if !current.senders.is_empty() || !current.endpoints.is_waiting {
+            let waiting: Vec<AlertMessage> = std::mem::take(&mut current.waiting).into_messages().collect();
+            current.put(&waiting);
         }
+    }
+
+    /// Starts a sender. If it replaces one with other settings, that one is stopped and hands over its queue.
+    fn start_sender(
+        &self,
+        url: &HttpUrl,
+        config: &AlertmanagersConfig,
+        replaced: Option<&AlertSender>,
+    ) -> Arc<AlertSender> {
+        let stop = self.context.shutdown().child_token();
+        let sender = Arc::new(AlertSender::new(url.clone(), self.capacity, self.metrics.sender(url), stop));
+        if let Some(replaced) = replaced {
+            replaced.stop.cancel();
+            sender.put(replaced.take_queue().into_messages());
+        }
+        let timeout = Duration::from_millis(config.timeout_ms);
+        let client = HttpClientSettings::dialing(&config.http, self.dialer.clone());
+        let run = Arc::clone(&sender).run(Arc::clone(&self.session), client, timeout);
+        self.context.spawn(format!("sender to {url}"), run);
+        sender
     }
 
     /// Waits until the configuration has a section that names Alertmanagers.
     pub(crate) async fn wait_configured(&self) {
-        // The sender is in `self`.
+        // The channel cannot close, since `self` has its other end.
         drop(self.alerting.subscribe().wait_for(|alerting| !alerting.alertmanagers.is_empty()).await);
     }
 
@@ -206,32 +212,27 @@ impl AlertSenders {
         right: &Arc<SendRight>,
     ) {
         let now_ms = TimestampMs::now();
-        let mut present = self.present.lock();
-        let message = |notice| {
+        let mut current = self.current.lock();
+        let mut messages = Vec::new();
+        for notice in notices {
             let mut message = AlertMessage::new(notice, generator_url, right, now_ms);
-            let mut labels = message.labels.to_builder();
-            for (name, value) in external_labels {
-                if labels.get(name).is_empty() {
-                    labels.set(name, value);
-                }
-            }
-            message.labels = labels.build();
-            relabeled(&message, &present.alerting.alert_relabel)
-        };
-        let messages: Vec<AlertMessage> = notices.into_iter().filter_map(message).collect();
-        if present.senders.is_empty() && (present.endpoints.is_waiting || !self.is_settled(&present)) {
+            message.labels = add_missing_labels(&message.labels, external_labels);
+            messages.extend(relabel_alert(&message, &current.alerting.alert_relabel));
+        }
+        // Right after a start or a reload, having no Alertmanager only means that none is known yet.
+        if current.senders.is_empty() && (current.endpoints.is_waiting || !self.is_settled(&current)) {
             for message in messages {
-                let dropped = present.waiting.put(message, self.capacity);
+                let dropped = current.waiting.put(message, self.capacity);
                 self.metrics.count_dropped_early(dropped as u64);
             }
             return;
         }
-        present.put(&messages);
+        current.put(&messages);
     }
 
     /// Returns whether the senders match the current configuration.
-    fn is_settled(&self, present: &CurrentSenders) -> bool {
-        *self.alerting.borrow() == present.alerting
+    fn is_settled(&self, current: &CurrentSenders) -> bool {
+        *self.alerting.borrow() == current.alerting
     }
 }
 
@@ -243,13 +244,28 @@ impl CurrentSenders {
         }
         for (endpoint, sender) in &self.senders {
             let rules = &self.alerting.alertmanagers[endpoint.entry].alert_relabel;
-            sender.put(messages.iter().filter_map(|message| relabeled(message, rules)));
+            sender.put(messages.iter().filter_map(|message| relabel_alert(message, rules)));
         }
     }
 }
 
+/// Returns whether a sender that was started with one configuration can go on under the other.
+fn connects_alike(old: &AlertmanagersConfig, new: &AlertmanagersConfig) -> bool {
+    old.http == new.http && old.timeout_ms == new.timeout_ms
+}
+
+fn add_missing_labels(labels: &LabelSet, external_labels: &BTreeMap<String, String>) -> LabelSet {
+    let mut labels = labels.to_builder();
+    for (name, value) in external_labels {
+        if labels.get(name).is_empty() {
+            labels.set(name, value);
+        }
+    }
+    labels.build()
+}
+
 /// Applies relabeling to an alert; `None` when it is dropped.
-fn relabeled(message: &AlertMessage, rules: &[RelabelRule]) -> Option<AlertMessage> {
+fn relabel_alert(message: &AlertMessage, rules: &[RelabelRule]) -> Option<AlertMessage> {
     if rules.is_empty() {
         return Some(message.clone());
     }

@@ -66,13 +66,14 @@ impl FormerRules {
         self.configured.get().iter().any(|group| group.lease() == lease && !group.rules.is_empty())
     }
 
+    /// Returns the former rules whose namesakes have `name` as their first id.
     pub(super) async fn find(&self, name: RuleId, session: &ClusterSession) -> Vec<Arc<FormerRule>> {
         // Held during the read, so that a ruler has one copy of the state at a time.
         let mut last_read = self.last_read.lock().await;
         let groups = self.configured.get();
         last_read.take_if(|read| !Arc::ptr_eq(&read.groups, &groups) || read.at.elapsed() > READ_REUSED_FOR);
         if last_read.is_none() {
-            let rules = former_rules(&read_state(session).await, &groups);
+            let rules = find_former_rules(&read_state(session).await, &groups);
             *last_read = Some(FormerRead { groups, at: Instant::now(), rules });
         }
         last_read.as_ref().and_then(|read| read.rules.get(&name)).cloned().unwrap_or_default()
@@ -94,7 +95,8 @@ async fn read_state(session: &ClusterSession) -> AlertingState {
     known.borrow().states.rules.clone()
 }
 
-fn former_rules(
+/// Returns the rules in the alert state that their groups no longer have, by their ids.
+fn find_unclaimed_rules(
     state: &AlertingState,
     groups: &[Arc<LoadedGroup>],
 ) -> BTreeMap<RuleId, Vec<Arc<FormerRule>>> {
@@ -115,9 +117,19 @@ fn former_rules(
             unclaimed.entry(*id).or_default().push(Arc::new(rule));
         }
     }
+    unclaimed
+}
+
+/// Returns the unclaimed rules that have a namesake among the configured ones, by the first id of those namesakes.
+fn find_former_rules(
+    state: &AlertingState,
+    groups: &[Arc<LoadedGroup>],
+) -> BTreeMap<RuleId, Vec<Arc<FormerRule>>> {
+    let mut unclaimed = find_unclaimed_rules(state, groups);
     let mut namesakes = BTreeMap::new();
     for (_, rule) in groups.iter().flat_map(|group| list_alerting(group)) {
-        namesakes.entry(make_id(rule, 0)).or_insert((rule, 0)).1 += 1;
+        let (_, count) = namesakes.entry(make_id(rule, 0)).or_insert((rule, 0));
+        *count += 1;
     }
     let mut former = BTreeMap::new();
     for (name, (rule, count)) in namesakes {
@@ -170,7 +182,7 @@ impl GroupAlerts {
         let can_expire =
             self.left.is_in_state && self.session.state().level >= ClusterLevel::HEARTBEAT_LIFETIME;
         let end_ms = TimestampMs::now() + self.expiry_delay_ms();
-        for (_, memory) in self.gone() {
+        for (_, memory) in self.list_removed_rules() {
             if can_expire { memory.lock().expire_at(end_ms) } else { memory.lock().clear() }
         }
     }
@@ -179,14 +191,14 @@ impl GroupAlerts {
         self.settings.times.validity_ms(self.group.interval_ms)
     }
 
-    fn gone(&self) -> Vec<(RuleId, SharedMemory)> {
+    fn list_removed_rules(&self) -> Vec<(RuleId, SharedMemory)> {
         let gone = self.left.memories.iter().filter(|(id, _)| !self.rules.values().any(|known| known == *id));
         gone.map(|(id, memory)| (*id, Arc::clone(memory))).collect()
     }
 
     /// Commits the ends of removed rules' alerts, and removes those that have passed.
     pub(super) async fn commit_gone(&mut self, slot_ms: TimestampMs) -> Result<(), RulerError> {
-        for (id, memory) in self.gone() {
+        for (id, memory) in self.list_removed_rules() {
             let has_expired = memory.lock().has_expired(TimestampMs::now());
             if has_expired {
                 memory.lock().clear();

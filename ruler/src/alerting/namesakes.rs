@@ -1,8 +1,11 @@
 //! Gives a group's alerting rules the ids under which their alerts are kept. Pure.
 //!
-//! An id follows from a rule's name and labels, and a number among its *namesakes*, which have the same. Positions change when one of
-//! them comes or goes, so a rule keeps the id that has its expression. The others take the remaining ids in their order, as edited rules,
-//! except those whose expression is now in another group.
+//! Rules with the same name and labels are *namesakes*. An id is a hash of that name, those labels, and a number that tells namesakes
+//! apart. The number cannot simply be the rule's position, since removing one namesake would then give its alerts to the next. So:
+//!
+//! 1. A rule keeps the id under which its expression is stored.
+//! 2. A stored id whose expression is now in another group is left alone, since its alerts move there.
+//! 3. The remaining rules count as edited, and take the remaining ids in their order. New ids are added if those are too few.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,27 +61,36 @@ pub(super) fn match_ids(
     for (index, rule) in list_alerting(group) {
         by_name.entry(make_id(rule, 0)).or_default().push((index, rule));
     }
-    let mut ids = BTreeMap::new();
-    for namesakes in by_name.into_values() {
-        let (_, first) = namesakes[0];
-        let tried = if known.is_empty() { 0 } else { namesakes.len() + FORMER_NAMESAKES_MAX };
-        let mut free: Vec<(usize, RuleId)> =
-            list_ids(first).take(tried).enumerate().filter(|(_, id)| known.contains_key(id)).collect();
-        let mut unmatched = Vec::new();
-        for (index, rule) in namesakes {
-            match free.iter().position(|(_, id)| is_link_to(&known[id], rule)) {
-                Some(position) => _ = ids.insert(index, free.remove(position).1),
-                None => unmatched.push(index),
-            }
+    by_name.values().flat_map(|namesakes| match_namesakes(namesakes, group, known, all)).collect()
+}
+
+/// Gives ids to the rules of a group that have one name and the same labels.
+fn match_namesakes(
+    namesakes: &[(usize, &AlertingRule)],
+    group: &LoadedGroup,
+    known: &KnownLinks,
+    all: &[Arc<LoadedGroup>],
+) -> Vec<(usize, RuleId)> {
+    let (_, first) = namesakes[0];
+    let numbers_to_try = if known.is_empty() { 0 } else { namesakes.len() + FORMER_NAMESAKES_MAX };
+    // Each id comes with its number, since hashes have no useful order.
+    let mut free_ids: Vec<(usize, RuleId)> =
+        list_ids(first).take(numbers_to_try).enumerate().filter(|(_, id)| known.contains_key(id)).collect();
+    let mut matched = Vec::new();
+    let mut unmatched = Vec::new();
+    for &(index, rule) in namesakes {
+        match free_ids.iter().position(|(_, id)| is_link_to(&known[id], rule)) {
+            Some(position) => matched.push((index, free_ids.remove(position).1)),
+            None => unmatched.push(index),
         }
-        free.retain(|(_, id)| !has_moved(&known[id], first, group, all));
-        let unused = list_ids(first).enumerate().filter(|(_, id)| !known.contains_key(id));
-        let lacking = unmatched.len().saturating_sub(free.len());
-        free.extend(unused.take(lacking));
-        free.sort_unstable();
-        ids.extend(unmatched.into_iter().zip(free.into_iter().map(|(_, id)| id)));
     }
-    ids
+    free_ids.retain(|(_, id)| !has_moved(&known[id], first, group, all));
+    let new_ids = list_ids(first).enumerate().filter(|(_, id)| !known.contains_key(id));
+    let lacking = unmatched.len().saturating_sub(free_ids.len());
+    free_ids.extend(new_ids.take(lacking));
+    free_ids.sort_unstable();
+    matched.extend(unmatched.into_iter().zip(free_ids.into_iter().map(|(_, id)| id)));
+    matched
 }
 
 /// Returns whether another group of the same owner has a namesake with the expression of a link.

@@ -30,6 +30,7 @@ pub(super) fn arrange(rules: Vec<BackfillRule>) -> Result<Vec<Vec<BackfillRule>>
         }
     }
     let mut inputs = vec![Vec::new(); rules.len()];
+    // Dependencies by name sort first, so that a circle is broken at one that is only possible.
     for (kind, writer, reader) in dependencies {
         if !reads(&inputs, writer, reader) {
             inputs[reader].push(writer);

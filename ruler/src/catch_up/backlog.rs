@@ -15,15 +15,13 @@ pub(crate) struct SlotBacklog {
     metrics: CatchUpMetrics,
     slots: TimeRanges,
     /// Those of them that this ruler saw being missed. The others count as missed only if they turn out to lack results.
-    counted: TimeRanges,
+    seen_missed: TimeRanges,
     /// The first current slot, which may not be due yet.
     first_ms: TimestampMs,
-    /// The latest current slot, or the one before the first.
-    latest_ms: TimestampMs,
-    /// When the evaluation of that one began, or this backlog.
-    latest_began: Instant,
-    /// Those two from before the wall clock last jumped ahead.
-    before_jump: Option<(TimestampMs, Instant)>,
+    /// The latest current slot. At first it is the one before `first_ms`, as if it had begun with this backlog.
+    latest: CurrentSlot,
+    /// The latest one before the wall clock last jumped ahead.
+    before_jump: Option<CurrentSlot>,
     /// The latest slot that may lack a result for good.
     pub(super) given_up_ms: TimestampMs,
     /// Whether the latest current slot was filled. It stays in `slots`, since only the next current one says where its series end.
@@ -31,6 +29,20 @@ pub(crate) struct SlotBacklog {
     /// The slots of the oldest outage that are finished, while others of it are left.
     finished: Option<TimeRange>,
     pace: CatchUpPace,
+}
+
+/// A slot that was evaluated when it was due, as both clocks saw it. Comparing them tells an outage from a jump of the wall clock.
+#[derive(Clone, Copy)]
+struct CurrentSlot {
+    slot_ms: TimestampMs,
+    began: Instant,
+}
+
+impl CurrentSlot {
+    /// Returns what the wall clock would show at a later instant if it had not jumped since this slot.
+    fn extrapolate_to(self, later: Instant) -> TimestampMs {
+        self.slot_ms + later.duration_since(self.began).as_millis() as i64
+    }
 }
 
 /// Whether missed slots may be evaluated.
@@ -71,10 +83,9 @@ impl SlotBacklog {
             schedule,
             metrics,
             slots: TimeRanges::default(),
-            counted: TimeRanges::default(),
+            seen_missed: TimeRanges::default(),
             first_ms,
-            latest_ms: first_ms - schedule.interval_ms(),
-            latest_began: Instant::now(),
+            latest: CurrentSlot { slot_ms: first_ms - schedule.interval_ms(), began: Instant::now() },
             before_jump: None,
             given_up_ms: TimestampMs::ZERO,
             is_latest_filled: false,
@@ -85,57 +96,60 @@ impl SlotBacklog {
 
     /// Notes a current slot whose evaluation `began`. Those since the one before are missed, and so is this one if it has a hole.
     pub(super) fn note_current(&mut self, slot_ms: TimestampMs, began: Instant, end: EvaluationEnd) {
-        if slot_ms <= self.latest_ms {
-            // The wall clock has gone back, so later slots are still to come.
-            let past = TimeRange::new(TimestampMs::MIN, slot_ms - 1);
-            for set in [&mut self.slots, &mut self.counted] {
-                *set = set.as_slice().iter().map(|range| range.intersect(&past)).collect();
-            }
-            self.given_up_ms = self.given_up_ms.min(past.end);
-            // If that undoes a jump, the true slots since then were missed.
-            if let Some(before) =
-                self.before_jump.take().filter(|before| !self.is_jump(*before, slot_ms, began))
-            {
-                (self.latest_ms, self.latest_began) = before;
-            }
-        } else if self.is_jump((self.latest_ms, self.latest_began), slot_ms, began) {
-            self.before_jump = Some((self.latest_ms, self.latest_began));
+        let current = CurrentSlot { slot_ms, began };
+        if slot_ms <= self.latest.slot_ms {
+            self.follow_clock_back(current);
+        } else if self.is_jump(self.latest, current) {
+            self.before_jump = Some(self.latest);
         }
-        // If it has jumped ahead, no more was missed than the monotonic clock has seen pass.
-        let passed_ms = began.duration_since(self.latest_began).as_millis() as i64;
-        let mut count = self
-            .add_missed(TimeRange::new(self.latest_ms + 1, (self.latest_ms + passed_ms).min(slot_ms - 1)));
+        // If the wall clock has jumped ahead, no more was missed than the monotonic clock has seen pass.
+        let missed_until_ms = self.latest.extrapolate_to(began).min(slot_ms - 1);
+        let mut missed = self.add_missed(TimeRange::new(self.latest.slot_ms + 1, missed_until_ms));
         if end == EvaluationEnd::WithHole {
-            count += self.add_missed(TimeRange::new(slot_ms, slot_ms));
+            missed += self.add_missed(TimeRange::new(slot_ms, slot_ms));
         }
-        self.latest_began = began;
-        self.pace = if count == 0 { CatchUpPace::Running } else { CatchUpPace::Paused };
-        self.latest_ms = slot_ms;
+        self.pace = if missed == 0 { CatchUpPace::Running } else { CatchUpPace::Paused };
+        self.latest = current;
         self.is_latest_filled = false;
     }
 
+    /// Forgets the slots from `current` on. The wall clock has gone back, so they are still to come.
+    fn follow_clock_back(&mut self, current: CurrentSlot) {
+        let past = TimeRange::new(TimestampMs::MIN, current.slot_ms - 1);
+        for set in [&mut self.slots, &mut self.seen_missed] {
+            *set = set.as_slice().iter().map(|range| range.intersect(&past)).collect();
+        }
+        self.given_up_ms = self.given_up_ms.min(past.end);
+        // If this undoes a jump ahead, the true slots since that jump were missed.
+        if let Some(before_jump) = self.before_jump.take()
+            && !self.is_jump(before_jump, current)
+        {
+            self.latest = before_jump;
+        }
+    }
+
     /// Returns whether the wall clock has gained on the monotonic one. Each of the two evaluations may have begun an interval late.
-    fn is_jump(&self, earlier: (TimestampMs, Instant), slot_ms: TimestampMs, began: Instant) -> bool {
-        slot_ms
-            > earlier.0 + began.duration_since(earlier.1).as_millis() as i64 + 2 * self.schedule.interval_ms()
+    fn is_jump(&self, earlier: CurrentSlot, later: CurrentSlot) -> bool {
+        later.slot_ms > earlier.extrapolate_to(later.began) + 2 * self.schedule.interval_ms()
     }
 
     pub(super) fn was_seen_missed(&self, slot_ms: TimestampMs) -> bool {
-        self.counted.contains(slot_ms)
+        self.seen_missed.contains(slot_ms)
     }
 
     fn add_missed(&mut self, range: TimeRange) -> u64 {
         let count = self.schedule.count(range);
         self.metrics.missed.inc_by(count);
-        self.slots.insert(self.stored_form(range));
-        self.counted.insert(self.stored_form(range));
+        self.slots.insert(self.align_to_slots(range));
+        self.seen_missed.insert(self.align_to_slots(range));
         count
     }
 
     /// Adds the slots in a range, up to the latest current one, which may or may not lack results.
     pub(super) fn add_unsure(&mut self, range: TimeRange) {
-        self.is_latest_filled &= range.start > self.latest_ms || range.end < self.latest_ms;
-        self.slots.insert(self.stored_form(TimeRange::new(range.start, range.end.min(self.latest_ms))));
+        self.is_latest_filled &= range.start > self.latest.slot_ms || range.end < self.latest.slot_ms;
+        self.slots
+            .insert(self.align_to_slots(TimeRange::new(range.start, range.end.min(self.latest.slot_ms))));
     }
 
     /// Gives up the slots before a time; returns those of them that this ruler saw being missed.
@@ -143,7 +157,7 @@ impl SlotBacklog {
         let kept_ms = self.schedule.next_after(time_ms - 1);
         let old = TimeRange::new(TimestampMs::MIN, kept_ms - 1);
         let abandoned: TimeRanges =
-            self.counted.as_slice().iter().map(|range| range.intersect(&old)).collect();
+            self.seen_missed.as_slice().iter().map(|range| range.intersect(&old)).collect();
         self.metrics
             .abandoned
             .inc_by(abandoned.as_slice().iter().map(|range| self.schedule.count(*range)).sum());
@@ -151,7 +165,7 @@ impl SlotBacklog {
             self.given_up_ms = self.given_up_ms.max(kept_ms - self.schedule.interval_ms());
         }
         self.remove_before(kept_ms);
-        self.counted.forget_before(kept_ms);
+        self.seen_missed.forget_before(kept_ms);
         abandoned
     }
 
@@ -173,12 +187,12 @@ impl SlotBacklog {
     /// Returns the oldest slot, if it may be evaluated now.
     pub(super) fn next(&self) -> Option<TimestampMs> {
         let may_run = matches!(self.pace, CatchUpPace::Running | CatchUpPace::Probing);
-        self.oldest_ms().filter(|slot_ms| may_run && *slot_ms <= self.latest_ms)
+        self.oldest_ms().filter(|slot_ms| may_run && *slot_ms <= self.latest.slot_ms)
     }
 
     /// Returns what follows a slot.
     pub(super) fn successor(&self, slot_ms: TimestampMs) -> NextSlot {
-        if slot_ms >= self.latest_ms {
+        if slot_ms >= self.latest.slot_ms {
             NextSlot::Future
         } else if self.slots.contains(slot_ms + self.schedule.interval_ms()) {
             NextSlot::Missed
@@ -197,7 +211,7 @@ impl SlotBacklog {
 
     /// Ends a pause, unless a current slot is due by `time_ms`. Returns whether it did.
     pub(super) fn probe_if_idle_until(&mut self, time_ms: TimestampMs) -> bool {
-        let is_idle = time_ms < self.latest_ms + self.schedule.interval_ms();
+        let is_idle = time_ms < self.latest.slot_ms + self.schedule.interval_ms();
         let probes = is_idle && self.pace == CatchUpPace::Paused && !self.is_empty();
         if probes {
             self.pace = CatchUpPace::Probing;
@@ -210,9 +224,10 @@ impl SlotBacklog {
         if self.oldest_ms() != Some(slot_ms) {
             return;
         }
-        let is_counted = self.counted.contains(slot_ms);
-        if is_counted || outcome != SlotOutcome::Unchanged {
-            self.metrics.missed.inc_by(u64::from(!is_counted));
+        let was_seen_missed = self.seen_missed.contains(slot_ms);
+        // A slot that was only suspected, and had all its results, was never missed.
+        if was_seen_missed || outcome != SlotOutcome::Unchanged {
+            self.metrics.missed.inc_by(u64::from(!was_seen_missed));
             let counter = if outcome == SlotOutcome::Abandoned {
                 &self.metrics.abandoned
             } else {
@@ -221,9 +236,9 @@ impl SlotBacklog {
             counter.inc();
         }
         let next_ms = slot_ms + self.schedule.interval_ms();
-        self.counted.forget_before(next_ms);
+        self.seen_missed.forget_before(next_ms);
         if next == NextSlot::Future && outcome != SlotOutcome::Abandoned {
-            self.is_latest_filled = slot_ms == self.latest_ms;
+            self.is_latest_filled = slot_ms == self.latest.slot_ms;
         } else {
             self.remove_before(next_ms);
         }
@@ -235,7 +250,8 @@ impl SlotBacklog {
 
     /// Returns the slot up to which none is left. An outage counts whole, since its evidence is read from its start.
     pub(super) fn complete_ms(&self) -> TimestampMs {
-        self.oldest_outage().map_or(self.latest_ms, |(start_ms, _)| start_ms - self.schedule.interval_ms())
+        self.oldest_outage()
+            .map_or(self.latest.slot_ms, |(start_ms, _)| start_ms - self.schedule.interval_ms())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -244,10 +260,11 @@ impl SlotBacklog {
 
     fn oldest_ms(&self) -> Option<TimestampMs> {
         let oldest_ms = self.slots.as_slice().first()?.start;
-        (oldest_ms != self.latest_ms || !self.is_latest_filled).then_some(oldest_ms)
+        (oldest_ms != self.latest.slot_ms || !self.is_latest_filled).then_some(oldest_ms)
     }
 
-    fn stored_form(&self, range: TimeRange) -> TimeRange {
+    /// Returns the time from the first slot in a range until just before the first slot after it.
+    fn align_to_slots(&self, range: TimeRange) -> TimeRange {
         TimeRange::new(self.schedule.next_after(range.start - 1), self.schedule.next_after(range.end) - 1)
     }
 }

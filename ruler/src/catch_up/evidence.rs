@@ -16,14 +16,27 @@ pub(super) struct OutageEvidence {
     pub(super) slots: TimeRange,
     /// Whether a sender may still deliver what is missing.
     pub(super) is_overdue: bool,
-    /// By the index of a rule: slots, and the reason against them.
-    objections: Vec<Vec<(TimeRanges, String)>>,
+    /// By the index of a rule.
+    objections: Vec<Vec<Objection>>,
+}
+
+/// A reason not to fill some slots of a rule.
+#[derive(Clone)]
+struct Objection {
+    slots: TimeRanges,
+    reason: String,
+}
+
+impl Objection {
+    fn new(slots: TimeRange, reason: &str) -> Self {
+        Self { slots: TimeRanges::from_iter([slots]), reason: reason.to_owned() }
+    }
 }
 
 impl OutageEvidence {
     /// Returns one reason against all rules at all slots.
     pub(super) fn against(group: &LoadedGroup, slots: TimeRange, reason: &str) -> Self {
-        let objection = (TimeRanges::from_iter([slots]), reason.to_owned());
+        let objection = Objection::new(slots, reason);
         Self { slots, is_overdue: false, objections: vec![vec![objection]; group.rules.len()] }
     }
 
@@ -53,7 +66,8 @@ impl OutageEvidence {
                     let spans = response.incomplete.iter();
                     let slots = spans
                         .map(|span| TimeRange::from_ms(span.start_ms + offset_ms, span.end_ms + offset_ms));
-                    evidence.objections[index].push((slots.collect(), response.reason));
+                    evidence.objections[index]
+                        .push(Objection { slots: slots.collect(), reason: response.reason });
                 }
                 Err(error) if error.is_temporary() => return Err(error),
                 Err(error) => {
@@ -70,7 +84,7 @@ impl OutageEvidence {
 
     /// Adds a reason against one rule at some slots. It comes before the earlier ones.
     pub(super) fn object_to_rule(&mut self, rule: usize, slots: TimeRange, reason: &str) {
-        self.objections[rule].insert(0, (TimeRanges::from_iter([slots]), reason.to_owned()));
+        self.objections[rule].insert(0, Objection::new(slots, reason));
     }
 
     pub(super) fn has_objection(&self, slot_ms: TimestampMs) -> bool {
@@ -81,8 +95,8 @@ impl OutageEvidence {
     pub(super) fn find_objection(&self, rule: usize, slot_ms: TimestampMs) -> Option<&str> {
         self.objections[rule]
             .iter()
-            .find(|(slots, _)| slots.contains(slot_ms))
-            .map(|(_, reason)| reason.as_str())
+            .find(|objection| objection.slots.contains(slot_ms))
+            .map(|objection| objection.reason.as_str())
     }
 }
 

@@ -38,7 +38,7 @@ struct Producer {
     /// Of two groups that read each other, only the later one waits.
     is_awaited: bool,
     /// The slots for which it is known to have all its results.
-    whole: TimeRange,
+    complete_slots: TimeRange,
 }
 
 impl GroupProducers {
@@ -69,7 +69,7 @@ impl GroupProducers {
         }
         let mut changed = Vec::new();
         let mut reached_ms = TimestampMs::MAX;
-        for Producer { group, is_awaited, whole } in &mut self.producers {
+        for Producer { group, is_awaited, complete_slots } in &mut self.producers {
             let lease = group.lease();
             let progress = match session.read_alerts(&lease).await {
                 Ok(state) => state.progress(),
@@ -80,10 +80,11 @@ impl GroupProducers {
             };
             // A producer that has never run has no slots to make up for.
             let Some(progress) = progress else { continue };
+            // This turns the producer's slots into those of this group that read their results.
             let shift_ms = self.group.query_offset_ms - group.query_offset_ms;
             // A result is the newest one until the producer's next slot.
             let until_next_ms = shift_ms + group.interval_ms;
-            *whole = TimeRange::new(
+            *complete_slots = TimeRange::new(
                 progress.since_ms.saturating_add(shift_ms + 1),
                 progress.complete_ms.saturating_add(until_next_ms - 1),
             );
@@ -115,23 +116,24 @@ impl GroupProducers {
     /// result of `absent()` looks like an empty one.
     pub(super) fn add_objections(&self, evidence: &mut OutageEvidence) {
         let slots = evidence.slots;
-        for Producer { group, whole, .. } in &self.producers {
+        for Producer { group, complete_slots, .. } in &self.producers {
             let reason = format!("the group {} that it reads lacks results", group.name);
             for (index, inputs) in self.group.inputs.rules.iter().enumerate() {
                 let is_reader = group.recording_rules().any(|rule| inputs.metrics.contains(&rule.record));
                 if !is_reader || !matches!(self.group.rules[index], RuleConfig::Recording(_)) {
                     continue;
                 }
-                if slots.start < whole.start {
+                if slots.start < complete_slots.start {
+                    // A hole matters for as long as it is within the rule's ranges. They add up, since they may be nested.
                     let last_ms = inputs
                         .ranges_ms
                         .iter()
-                        .fold(whole.start - 1, |end, range| end.saturating_add(*range));
+                        .fold(complete_slots.start - 1, |end, range| end.saturating_add(*range));
                     evidence.object_to_rule(index, TimeRange::new(slots.start, last_ms), &reason);
                 }
                 evidence.object_to_rule(
                     index,
-                    TimeRange::new(whole.end.saturating_add(1), slots.end),
+                    TimeRange::new(complete_slots.end.saturating_add(1), slots.end),
                     &reason,
                 );
             }
@@ -158,7 +160,7 @@ fn find_producers(group: &LoadedGroup, groups: &[Arc<LoadedGroup>]) -> Vec<Produ
     let producer = |index: usize| Producer {
         group: Arc::clone(&groups[index]),
         is_awaited: index < own || !depends_on(index, own, &read_by),
-        whole: TimeRange::from_ms(0, -1),
+        complete_slots: TimeRange::from_ms(0, -1),
     };
     producers.map(producer).collect()
 }

@@ -50,7 +50,7 @@ struct RuleProgress {
     index: usize,
     began_ms: TimestampMs,
     /// Without the time that it waited for other rules.
-    took: Duration,
+    duration: Duration,
     /// The error of an alerting rule with too many alerts, which runs to its end nevertheless.
     overflow: Option<RulerError>,
 }
@@ -77,28 +77,29 @@ impl GroupEvaluator {
         self.check_membership(membership)?;
         let group = Arc::clone(&self.group);
         let queriers = self.queriers.clone();
-        let queries = futures::stream::iter(run).map(|index| ask(&queriers, &group, index, slot_ms));
+        let queries = futures::stream::iter(run).map(|index| query_rule(&queriers, &group, index, slot_ms));
         let mut results = queries.buffer_unordered(QUERIES_AT_ONCE_MAX).fuse();
+        // Each turn gathers the results that arrive soon after its first one, and stores them together.
         while let Some(first) = results.next().await {
-            let due = Instant::now() + WRITE_DELAY_MAX;
+            let write_deadline = Instant::now() + WRITE_DELAY_MAX;
             let mut writes = Vec::new();
             let mut waiting_series = 0;
             let mut next = Some(first);
             while let Some((mut progress, result)) = next.take() {
                 self.check_membership(membership)?;
                 let began = Instant::now();
-                let write = self.apply(&mut progress, result, slot_ms, membership).await;
-                progress.took += began.elapsed();
+                let write = self.prepare_write(&mut progress, result, slot_ms, membership).await;
+                progress.duration += began.elapsed();
                 match write {
                     Ok(write) => {
                         waiting_series += write.series.len() + write.markers.len();
                         writes.push((progress, write));
                     }
                     Err(RulerError::Deposed) => return Err(GroupLost),
-                    Err(error) => self.finish(progress, Err(error), slot_ms, totals),
+                    Err(error) => self.finish_rule(progress, Err(error), slot_ms, totals),
                 }
-                if waiting_series < WAITING_SERIES_MAX && Instant::now() < due {
-                    next = timeout_at(due, results.next()).await.unwrap_or_default();
+                if waiting_series < WAITING_SERIES_MAX && Instant::now() < write_deadline {
+                    next = timeout_at(write_deadline, results.next()).await.unwrap_or_default();
                 }
             }
             self.check_membership(membership)?;
@@ -112,7 +113,7 @@ impl GroupEvaluator {
     }
 
     /// Sends the alerts of one rule's result, and returns what it has to store.
-    async fn apply(
+    async fn prepare_write(
         &mut self,
         progress: &mut RuleProgress,
         result: Result<Vec<QuerySample>, RulerError>,
@@ -125,7 +126,8 @@ impl GroupEvaluator {
         let series = match &group.rules[index] {
             RuleConfig::Recording(rule) => self.recorder.name_results(rule, result?).await?,
             RuleConfig::Alerting(rule) => {
-                let (series, overflow) = self.alert((index, rule), result, slot_ms, membership).await?;
+                let (series, overflow) =
+                    self.evaluate_alerts((index, rule), result, slot_ms, membership).await?;
                 progress.overflow = overflow;
                 series
             }
@@ -154,7 +156,7 @@ impl GroupEvaluator {
     }
 
     /// Evaluates an alerting rule, and sends its alerts. They do not wait for their series, which may take long to store, or fail.
-    async fn alert(
+    async fn evaluate_alerts(
         &mut self,
         (index, rule): (usize, &AlertingRule),
         result: Result<Vec<QuerySample>, RulerError>,
@@ -163,6 +165,7 @@ impl GroupEvaluator {
     ) -> Result<(RuleSeries, Option<RulerError>), RulerError> {
         let evaluation = self.alerts.evaluate((index, rule), slot_ms, result, &self.queriers).await;
         if matches!(evaluation, Err(RulerError::Alerts(alerts::RuleError::Limit { .. }))) {
+            // As in Prometheus, a rule above its `limit` loses all its alerts.
             self.status.note_alerts(index, Vec::new());
         }
         let evaluation = evaluation?;
@@ -185,9 +188,9 @@ impl GroupEvaluator {
             let result = stored.and_then(|(returned, outcome)| {
                 let series = returned.len();
                 self.previous[progress.index] = returned;
-                within_limits(series, &outcome)
+                check_series_limits(series, &outcome)
             });
-            self.finish(progress, result, slot_ms, totals);
+            self.finish_rule(progress, result, slot_ms, totals);
         }
     }
 
@@ -208,7 +211,7 @@ impl GroupEvaluator {
         };
         let stored = stored.await;
         drop(reservation);
-        progress.took += began.elapsed();
+        progress.duration += began.elapsed();
         (progress, stored)
     }
 
@@ -224,9 +227,9 @@ impl GroupEvaluator {
     }
 
     /// Updates the metrics and the status of a rule; `result` has the number of its series.
-    fn finish(
+    fn finish_rule(
         &self,
-        RuleProgress { index, began_ms, took, overflow }: RuleProgress,
+        RuleProgress { index, began_ms, duration, overflow }: RuleProgress,
         result: Result<usize, RulerError>,
         slot_ms: TimestampMs,
         totals: &mut SlotTotals,
@@ -240,7 +243,7 @@ impl GroupEvaluator {
         totals.has_hole |= is_recording && result.as_ref().is_err_and(RulerError::is_temporary);
         let result = overflow.map_or(result, Err);
         self.metrics.evaluations.inc();
-        self.metrics.rule_durations.observe(took.as_secs_f64());
+        self.metrics.rule_durations.observe(duration.as_secs_f64());
         let error = result.as_ref().err().map(|error| chain(error));
         if let Some(error) = &error {
             self.metrics.failures.inc();
@@ -252,7 +255,7 @@ impl GroupEvaluator {
         self.status.note_rule(
             index,
             began_ms,
-            took,
+            duration,
             error,
             result.as_ref().is_err_and(RulerError::is_unanswered),
         );
@@ -260,12 +263,12 @@ impl GroupEvaluator {
 }
 
 /// Returns the number of a rule's series, unless a limit has refused some.
-fn within_limits(series: usize, outcome: &AppendOutcome) -> Result<usize, RulerError> {
+fn check_series_limits(series: usize, outcome: &AppendOutcome) -> Result<usize, RulerError> {
     let Some(reason) = outcome.limit_reason() else { return Ok(series) };
     Err(RulerError::SeriesRefused { refused: outcome.over_limit, series, reason: reason.to_owned() })
 }
 
-async fn ask(
+async fn query_rule(
     queriers: &LiveQueriers,
     group: &LoadedGroup,
     index: usize,
@@ -274,5 +277,5 @@ async fn ask(
     let began = Instant::now();
     let began_ms = TimestampMs::now();
     let result = queriers.instant(group.rules[index].expr(), slot_ms - group.query_offset_ms).await;
-    (RuleProgress { index, began_ms, took: began.elapsed(), overflow: None }, result)
+    (RuleProgress { index, began_ms, duration: began.elapsed(), overflow: None }, result)
 }

@@ -15,7 +15,7 @@ use tracing::{debug, info};
 use crate::catch_up::read_delete_mark;
 
 /// How often the shards are asked.
-const ROUND: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// A sample is late if it was this old when the round before its arrival began. Those of cAdvisor are usually a third as old.
 pub(super) const LATE_MS: i64 = 60_000;
 /// How many arrivals are kept for groups that have not seen them: over a minute of them in the largest cluster.
@@ -62,7 +62,7 @@ impl LateArrivals {
             let shards = session.active_shards().into_iter();
             let asked = shards.map(|shard| self.advance(session, shard, positions.remove(&shard)));
             positions = join_all(asked).await.into_iter().flatten().map(|at| (at.mark.shard(), at)).collect();
-            tokio::time::sleep(ROUND).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -83,22 +83,25 @@ impl LateArrivals {
                 return position;
             }
         };
-        match (position, changes.unchanged_until_ms) {
-            // A shard counts a delete as a change too.
-            (Some(at), _)
-                if at.delete_mark.is_none() || at.delete_mark != read_delete_mark(&session.state()) => {}
-            (Some(at), Some(until_ms)) if until_ms < at.late_before_ms => {
-                self.note(at.mark, at.late_before_ms)
+        // A shard counts a delete as a change too, so a round with one says nothing about late samples.
+        if let Some(position) = position
+            && position.delete_mark.is_some()
+            && position.delete_mark == read_delete_mark(&session.state())
+        {
+            match changes.unchanged_until_ms {
+                Some(until_ms) if until_ms < position.late_before_ms => {
+                    self.add_arrival(position.mark, position.late_before_ms)
+                }
+                Some(_) => {}
+                None => {
+                    info!(%shard, "a replica has restarted or is away; late input of the last seconds is not shown");
+                }
             }
-            (Some(_), None) => {
-                info!(%shard, "a replica has restarted or is away; late input of the last seconds is not shown");
-            }
-            _ => {}
         }
         Some(ShardPosition { mark: changes.mark, late_before_ms: next_late_before_ms, delete_mark })
     }
 
-    fn note(&self, since: ShardMark, late_before_ms: TimestampMs) {
+    fn add_arrival(&self, since: ShardMark, late_before_ms: TimestampMs) {
         let mut arrivals = self.0.lock();
         let number = arrivals.back().map_or(0, |arrival| arrival.number) + 1;
         if arrivals.len() == ARRIVALS_MAX {

@@ -2,7 +2,7 @@
 //!
 //! Source: Prometheus `notifier/alertmanager.go`.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use config::{HttpUrl, UrlScheme};
@@ -18,7 +18,7 @@ const PATH: &str = "__alerts_path__";
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct AlertmanagerEndpoint {
     pub(super) url: HttpUrl,
-    /// The configuration entry that found it, and that entry's settings.
+    /// The index of the entry of `alertmanagers` that found it.
     pub(super) entry: usize,
 }
 
@@ -50,13 +50,13 @@ impl AlertmanagerEndpoints {
             }
             for group in &groups {
                 for target in &group.targets {
-                    match endpoint(config, target, &group.labels) {
+                    match resolve_target(config, target, &group.labels) {
                         Ok(url) if urls.insert(url.clone()) => {
                             endpoints.active.push(AlertmanagerEndpoint { url, entry })
                         }
                         Ok(_) => {}
                         Err(EndpointError::Dropped(url)) => endpoints.dropped.push(url),
-                        Err(EndpointError::Faulty(error)) => endpoints.errors.push(error.to_string()),
+                        Err(EndpointError::Invalid(error)) => endpoints.errors.push(error.to_string()),
                     }
                 }
             }
@@ -69,7 +69,7 @@ impl AlertmanagerEndpoints {
 enum EndpointError {
     /// Relabeling dropped it; this would be its URL.
     Dropped(String),
-    Faulty(InvalidEndpoint),
+    Invalid(InvalidEndpoint),
 }
 
 /// Why the labels of a target do not make a URL.
@@ -83,31 +83,29 @@ enum InvalidEndpoint {
     Url(config::UrlError),
 }
 
-fn endpoint(
+fn resolve_target(
     config: &AlertmanagersConfig,
     target: &LabelSet,
-    of_group: &LabelSet,
+    group_labels: &LabelSet,
 ) -> Result<HttpUrl, EndpointError> {
     let prefix = config.path_prefix.trim_matches('/');
     let slash = if prefix.is_empty() { "" } else { "/" };
-    let own = BTreeMap::from([
-        (SCHEME, config.scheme.as_str().to_owned()),
-        (PATH, format!("{slash}{prefix}/api/v2/alerts")),
-    ]);
     let mut labels = LabelSetBuilder::default();
-    let own = own.iter().map(|(name, value)| (*name, value.as_str()));
-    for (name, value) in own.chain(of_group.iter()).chain(target.iter()) {
+    labels.set(SCHEME, config.scheme.as_str());
+    labels.set(PATH, format!("{slash}{prefix}/api/v2/alerts"));
+    // A group's labels override those two, and a target's override the group's.
+    for (name, value) in group_labels.iter().chain(target.iter()) {
         labels.set(name, value);
     }
     let before = labels.build();
     if relabel(&mut labels, &config.relabel) == RelabelResult::Drop {
-        let url = url(&before);
-        return Err(url.map_or_else(EndpointError::Faulty, |url| EndpointError::Dropped(url.to_string())));
+        let url = build_url(&before);
+        return Err(url.map_or_else(EndpointError::Invalid, |url| EndpointError::Dropped(url.to_string())));
     }
-    url(&labels.build()).map_err(EndpointError::Faulty)
+    build_url(&labels.build()).map_err(EndpointError::Invalid)
 }
 
-fn url(labels: &LabelSet) -> Result<HttpUrl, InvalidEndpoint> {
+fn build_url(labels: &LabelSet) -> Result<HttpUrl, InvalidEndpoint> {
     let scheme = labels.get(SCHEME);
     let address = labels.get(ADDRESS);
     let path = labels.get(PATH);

@@ -24,7 +24,7 @@ pub(crate) enum SendRight {
 
 impl SendRight {
     /// Returns whether this process still has that right.
-    fn stands(&self, session: &ClusterSession) -> bool {
+    fn is_valid(&self, session: &ClusterSession) -> bool {
         match self {
             Self::Holder { membership, lease } => {
                 session.membership() == Some(*membership) && session.state().check(lease).is_ok()
@@ -46,7 +46,7 @@ pub(super) struct AlertMessage {
     pub(super) generator_url: Arc<str>,
     pub(super) right: Arc<SendRight>,
     /// Whether the alert is resolved, so that its end is in the past.
-    pub(super) is_over: bool,
+    pub(super) is_resolved: bool,
 }
 
 impl AlertMessage {
@@ -57,15 +57,15 @@ impl AlertMessage {
         now_ms: TimestampMs,
     ) -> Self {
         let AlertNotice { labels, annotations, starts_at_ms, ends_at_ms } = notice;
-        let is_over = ends_at_ms <= now_ms;
+        let is_resolved = ends_at_ms <= now_ms;
         let generator_url = Arc::clone(url);
         let right = Arc::clone(right);
-        Self { labels, annotations, starts_at_ms, ends_at_ms, generator_url, right, is_over }
+        Self { labels, annotations, starts_at_ms, ends_at_ms, generator_url, right, is_resolved }
     }
 
     /// Returns whether the alert may still be sent: while the right to it stands, and before it would read as resolved.
     pub(super) fn is_due(&self, session: &ClusterSession, now_ms: TimestampMs) -> bool {
-        (self.is_over || self.ends_at_ms > now_ms) && self.right.stands(session)
+        (self.is_resolved || self.ends_at_ms > now_ms) && self.right.is_valid(session)
     }
 
     #[cfg(test)]
@@ -77,7 +77,7 @@ impl AlertMessage {
             ends_at_ms: TimestampMs::ZERO,
             generator_url: Arc::from("http://norn/graph"),
             right: Arc::new(SendRight::Anyone),
-            is_over: false,
+            is_resolved: false,
         }
     }
 }
@@ -94,14 +94,14 @@ struct PostableAlert<'a> {
 }
 
 /// Returns the request body for these alerts.
-pub(super) fn body(messages: &[AlertMessage]) -> Vec<u8> {
+pub(super) fn encode_body(messages: &[AlertMessage]) -> Vec<u8> {
     let alerts: Vec<_> = messages
         .iter()
         .map(|message| PostableAlert {
             labels: message.labels.iter().collect(),
             annotations: &message.annotations,
-            starts_at: time(message.starts_at_ms.0),
-            ends_at: time(message.ends_at_ms.0),
+            starts_at: format_time(message.starts_at_ms.0),
+            ends_at: format_time(message.ends_at_ms.0),
             generator_url: &message.generator_url,
         })
         .collect();
@@ -109,7 +109,7 @@ pub(super) fn body(messages: &[AlertMessage]) -> Vec<u8> {
 }
 
 /// Formats a time as Go's `strfmt` does; a time outside the calendar's range becomes the epoch.
-fn time(ms: i64) -> String {
+fn format_time(ms: i64) -> String {
     let time = Timestamp::from_millisecond(ms).unwrap_or(Timestamp::UNIX_EPOCH);
     DateTimePrinter::new().precision(Some(3)).timestamp_to_string(&time)
 }
@@ -124,6 +124,6 @@ mod tests {
         let message =
             AlertMessage { annotations, ends_at_ms: TimestampMs(60_000), ..AlertMessage::for_tests("b") };
         let expected = r#"[{"labels":{"a":"b"},"annotations":{"summary":"it's \"down\""},"startsAt":"1970-01-01T00:00:00.000Z","endsAt":"1970-01-01T00:01:00.000Z","generatorURL":"http://norn/graph"}]"#;
-        assert_eq!(String::from_utf8(body(&[message])).expect("text"), expected);
+        assert_eq!(String::from_utf8(encode_body(&[message])).expect("text"), expected);
     }
 }

@@ -11,7 +11,7 @@ use super::message::AlertMessage;
 pub(super) struct AlertQueue {
     by_labels: HashMap<LabelSet, QueueEntry>,
     order: BTreeMap<u64, LabelSet>,
-    next: u64,
+    last_version: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -38,10 +38,11 @@ impl AlertQueue {
 
     /// Puts a message in; returns how many others it pushed out, the oldest first, so that at most `capacity` wait.
     pub(super) fn put(&mut self, message: AlertMessage, capacity: usize) -> usize {
-        self.next += 1;
-        let version = self.next;
-        if let Some(known) = self.by_labels.get_mut(&message.labels) {
-            (known.version, known.message) = (version, message);
+        self.last_version += 1;
+        let version = self.last_version;
+        if let Some(entry) = self.by_labels.get_mut(&message.labels) {
+            entry.version = version;
+            entry.message = message;
             return 0;
         }
         let labels = message.labels.clone();
@@ -87,7 +88,7 @@ impl AlertQueue {
     }
 
     /// Removes what was sent, unless it was replaced meanwhile.
-    pub(super) fn done(&mut self, batch: &SendingBatch) {
+    pub(super) fn remove_sent(&mut self, batch: &SendingBatch) {
         for (message, version) in batch.messages.iter().zip(&batch.versions) {
             if let Some(entry) = self.by_labels.get(&message.labels).filter(|entry| entry.version == *version)
             {
@@ -142,7 +143,7 @@ mod tests {
         let (batch, _) = queue.batch(2, |_| true);
         assert_eq!((batch.messages.len(), queue.len()), (2, 3), "a failure loses nothing");
         queue.put(message("x", 2), 9);
-        queue.done(&batch);
+        queue.remove_sent(&batch);
         assert_eq!(waiting(&mut queue), [("x".to_owned(), 2), ("z".to_owned(), 1)]);
         let left: Vec<_> = queue.into_messages().map(|message| message.ends_at_ms).collect();
         assert_eq!(left, [2, 1].map(TimestampMs));

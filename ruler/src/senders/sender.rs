@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::message::{AlertMessage, body};
+use super::message::{AlertMessage, encode_body};
 use super::metrics::SenderMetrics;
 use super::queue::{AlertQueue, SendingBatch};
 
@@ -42,28 +42,28 @@ pub(super) struct AlertSender {
     queue: Mutex<AlertQueue>,
     wake: Notify,
     /// Ends the worker.
-    pub(super) over: CancellationToken,
+    pub(super) stop: CancellationToken,
 }
 
 /// What a response means for the alerts.
-enum SendVerdict {
-    Taken,
+enum SendOutcome {
+    Accepted,
     /// The alerts will never be accepted.
     Refused(String),
     /// The alerts may be accepted later.
-    Later(String),
+    Retry(String),
 }
 
 impl AlertSender {
-    /// Creates a sender that ends with `over`.
+    /// Creates a sender that ends when `stop` is cancelled.
     pub(super) fn new(
         url: HttpUrl,
         capacity: usize,
         metrics: SenderMetrics,
-        over: CancellationToken,
+        stop: CancellationToken,
     ) -> Self {
         metrics.capacity.set(capacity as i64);
-        Self { url, capacity, metrics, queue: Mutex::default(), wake: Notify::new(), over }
+        Self { url, capacity, metrics, queue: Mutex::default(), wake: Notify::new(), stop }
     }
 
     /// Queues alerts; drops the oldest when the queue is full.
@@ -81,59 +81,65 @@ impl AlertSender {
         std::mem::take(&mut *self.queue.lock())
     }
 
-    /// Sends until the sender is over. Cancel-safe: alerts in flight may be sent twice.
+    /// Sends until the sender is stopped. Cancel-safe: alerts in flight may be sent twice.
     pub(super) async fn run(
         self: Arc<Self>,
         session: Arc<ClusterSession>,
         client: Arc<HttpClientSettings>,
         timeout: Duration,
     ) -> Result<(), Infallible> {
-        let send = async {
-            let mut connection = HttpSession::new(client);
-            let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
-            let mut is_failing = false;
-            let mut check = session.alarm_check(Alarm::NotificationsFailing, ALARM_DELAY);
-            loop {
-                let batch = self.next_batch(&session);
-                if batch.messages.is_empty() {
-                    self.wake.notified().await;
-                    continue;
+        self.stop.run_until_cancelled(self.send_batches(&session, HttpSession::new(client), timeout)).await;
+        Ok(())
+    }
+
+    async fn send_batches(
+        &self,
+        session: &ClusterSession,
+        mut connection: HttpSession,
+        timeout: Duration,
+    ) -> Infallible {
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
+        let mut is_failing = false;
+        let mut alarm = session.alarm_check(Alarm::NotificationsFailing, ALARM_DELAY);
+        loop {
+            let batch = self.next_batch(session);
+            if batch.messages.is_empty() {
+                self.wake.notified().await;
+                continue;
+            }
+            let count = batch.messages.len() as u64;
+            let outcome = self.send(&mut connection, &batch, timeout).await;
+            alarm.report(match &outcome {
+                SendOutcome::Accepted => None,
+                SendOutcome::Refused(reason) | SendOutcome::Retry(reason) => {
+                    Some(format!("Alertmanager {}: {reason}", self.url))
                 }
-                let count = batch.messages.len() as u64;
-                let verdict = self.send(&mut connection, &batch, timeout).await;
-                check.report(match &verdict {
-                    SendVerdict::Taken => None,
-                    SendVerdict::Refused(reason) | SendVerdict::Later(reason) => {
-                        Some(format!("Alertmanager {}: {reason}", self.url))
+            });
+            match outcome {
+                SendOutcome::Accepted => {
+                    self.metrics.sent.inc_by(count);
+                    self.remove_sent(&batch);
+                    backoff.reset();
+                    if std::mem::take(&mut is_failing) {
+                        info!(alertmanager = %self.url, "Alertmanager accepts alerts again");
                     }
-                });
-                match verdict {
-                    SendVerdict::Taken => {
-                        self.metrics.sent.inc_by(count);
-                        self.done(&batch);
-                        backoff.reset();
-                        if std::mem::take(&mut is_failing) {
-                            info!(alertmanager = %self.url, "Alertmanager accepts alerts again");
-                        }
+                }
+                SendOutcome::Refused(reason) => {
+                    self.metrics.errors.inc_by(count);
+                    self.metrics.dropped.inc_by(count);
+                    self.remove_sent(&batch);
+                    warn!(alertmanager = %self.url, count, error = reason, "an Alertmanager refused alerts");
+                }
+                SendOutcome::Retry(reason) => {
+                    self.metrics.errors.inc_by(count);
+                    if !std::mem::replace(&mut is_failing, true) {
+                        warn!(alertmanager = %self.url, count, error = reason, "cannot send alerts to an Alertmanager; retrying");
                     }
-                    SendVerdict::Refused(reason) => {
-                        self.metrics.errors.inc_by(count);
-                        self.metrics.dropped.inc_by(count);
-                        self.done(&batch);
-                        warn!(alertmanager = %self.url, count, error = reason, "an Alertmanager refused alerts");
-                    }
-                    SendVerdict::Later(reason) => {
-                        self.metrics.errors.inc_by(count);
-                        if !std::mem::replace(&mut is_failing, true) {
-                            warn!(alertmanager = %self.url, count, error = reason, "cannot send alerts to an Alertmanager; retrying");
-                        }
-                        tokio::time::sleep(backoff.next_pause()).await;
-                    }
+                    // The batch stays in the queue, where newer states of its alerts may replace it.
+                    tokio::time::sleep(backoff.next_pause()).await;
                 }
             }
-        };
-        self.over.run_until_cancelled(send).await;
-        Ok(())
+        }
     }
 
     /// Returns the next batch, without the alerts of groups that this ruler has lost in the meantime.
@@ -146,9 +152,9 @@ impl AlertSender {
         batch
     }
 
-    fn done(&self, batch: &SendingBatch) {
+    fn remove_sent(&self, batch: &SendingBatch) {
         let mut queue = self.queue.lock();
-        queue.done(batch);
+        queue.remove_sent(batch);
         self.metrics.waiting.set(queue.len() as i64);
     }
 
@@ -157,24 +163,25 @@ impl AlertSender {
         connection: &mut HttpSession,
         batch: &SendingBatch,
         timeout: Duration,
-    ) -> SendVerdict {
+    ) -> SendOutcome {
         let began = Instant::now();
-        let response = tokio::time::timeout(timeout, self.ask(connection, body(&batch.messages))).await;
+        let response =
+            tokio::time::timeout(timeout, self.post(connection, encode_body(&batch.messages))).await;
         self.metrics.latency.observe(began.elapsed().as_secs_f64());
         match response {
-            Ok(Ok((status, _))) if status.is_success() => SendVerdict::Taken,
+            Ok(Ok((status, _))) if status.is_success() => SendOutcome::Accepted,
             Ok(Ok((status, text))) => {
                 let reason = format!("bad response status {status}: {text}");
-                let may_come = status.is_server_error()
+                let is_temporary = status.is_server_error()
                     || matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT);
-                if may_come { SendVerdict::Later(reason) } else { SendVerdict::Refused(reason) }
+                if is_temporary { SendOutcome::Retry(reason) } else { SendOutcome::Refused(reason) }
             }
-            Ok(Err(error)) => SendVerdict::Later(chain(&error)),
-            Err(_) => SendVerdict::Later("no answer in time".to_owned()),
+            Ok(Err(error)) => SendOutcome::Retry(chain(&error)),
+            Err(_) => SendOutcome::Retry("no answer in time".to_owned()),
         }
     }
 
-    async fn ask(
+    async fn post(
         &self,
         connection: &mut HttpSession,
         body: Vec<u8>,
