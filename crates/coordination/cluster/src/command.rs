@@ -27,6 +27,7 @@ use crate::scrape_zones::TargetCounts;
 use crate::settings::WantedSettings;
 use crate::shard_map::ShardMap;
 use crate::state::{ClusterSettings, ControlState, StateError};
+use crate::uploaded_rules::RulesChange;
 
 /// The lease under which a command is proposed. The command is refused if the lease now has another holder or epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -371,6 +372,11 @@ pub enum ControlCommand {
     UnblockQuery {
         /// The pattern of the block.
         pattern: String,
+    },
+    /// Stores or deletes rule groups of the ruler API. Level 7.
+    ChangeRules {
+        /// Names the groups and their tenant.
+        change: RulesChange,
     },
     /// Requires the cluster key on all calls between members, since each member sends it. Level 1.
     RequireKey {

@@ -114,6 +114,8 @@ impl ClusterLevel {
     pub const TENANT_RATES: Self = Self(5);
     /// Since this level the state has the queries that were blocked through the API.
     pub const BLOCKED_QUERIES: Self = Self(5);
+    /// Since this level the state has the rule groups that were uploaded through the ruler API.
+    pub const UPLOADED_RULES: Self = Self(7);
     /// Since this level ingesters and gateways send lists of series in frames.
     pub const SERIES_FRAMES: Self = Self(6);
     /// Since this level a shard's log can remove the series whose samples are all deleted.

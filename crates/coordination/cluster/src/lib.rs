@@ -46,6 +46,7 @@ pub mod settings;
 pub mod shard_map;
 pub mod split;
 pub mod state;
+pub mod uploaded_rules;
 
 #[cfg(test)]
 mod tests;
@@ -79,3 +80,4 @@ pub use settings::{EarlierLabels, LabelBorder, WantedSettings};
 pub use shard_map::ShardMap;
 pub use split::{ShardRouter, SplitOrigin};
 pub use state::{ClusterSettings, ControlState, StateError, SurveyedBlock};
+pub use uploaded_rules::{RuleNamespace, RulesChange, UploadedGroup, UploadedRules};

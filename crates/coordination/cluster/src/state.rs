@@ -23,6 +23,7 @@ use crate::scrape_jobs::DiscoveredJobs;
 use crate::scrape_zones::{TargetCounts, ZONES_MAX};
 use crate::settings::{EarlierLabels, WantedSettings};
 use crate::shard_map::ShardMap;
+use crate::uploaded_rules::UploadedRules;
 
 mod blocks;
 mod bootstrap;
@@ -161,6 +162,9 @@ pub struct ControlState {
     /// Queries that were blocked through the API, the oldest first. Level 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub query_blocks: Arc<Vec<QueryBlock>>,
+    /// The rule groups of the ruler API. Level 7.
+    #[serde(default, skip_serializing_if = "UploadedRules::is_empty")]
+    pub uploaded_rules: UploadedRules,
     next_node: u64,
     last_epoch: u64,
 }
@@ -230,8 +234,8 @@ impl ControlState {
     /// Returns what a scraper needs: the state without its parts that grow with the data. Commands must not be applied to it.
     #[must_use]
     pub fn summary(&self) -> Self {
-        let (catalogue, pushed) = Default::default();
-        Self { catalogue, pushed, ha_pairs: BTreeMap::new(), last_epoch: 0, ..self.clone() }
+        let (catalogue, pushed, uploaded_rules) = Default::default();
+        Self { catalogue, pushed, uploaded_rules, ha_pairs: BTreeMap::new(), last_epoch: 0, ..self.clone() }
     }
 
     /// Encodes the state as JSON.

@@ -31,6 +31,9 @@ pub enum SessionError {
     /// This process has no live membership.
     #[error("the membership's lease expired")]
     NoMembership,
+    /// This process's copy of the control state did not reach the leader's version in time.
+    #[error("the copy of the control state is behind the leader's")]
+    Behind,
     /// The control group uses a format that this binary cannot read; it stops following.
     #[error("cannot follow the control group: {0}")]
     Unreadable(String),
@@ -43,9 +46,10 @@ impl SessionError {
     /// Returns the kind, which says what the caller can do.
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::NoLeader { .. } | Self::NoMembership | Self::Refused(StateError::NotBootstrapped) => {
-                ErrorKind::Unavailable
-            }
+            Self::NoLeader { .. }
+            | Self::NoMembership
+            | Self::Behind
+            | Self::Refused(StateError::NotBootstrapped) => ErrorKind::Unavailable,
             Self::Answered { kind, .. } => *kind,
             Self::Refused(StateError::Limit(_)) => ErrorKind::LimitExceeded,
             Self::Refused(_) => ErrorKind::Conflict,

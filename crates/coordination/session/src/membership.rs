@@ -189,6 +189,21 @@ impl ClusterSession {
         self.state.borrow().clone()
     }
 
+    /// Returns a control state with all that was committed before the call. It costs one heartbeat, whose response has the leader's version.
+    ///
+    /// # Errors
+    /// If this process is no member, no leader answers, or the copy does not catch up in time.
+    pub async fn read_current_state(&self) -> Result<Arc<ControlState>, SessionError> {
+        let membership = self.presumed_membership().ok_or(SessionError::NoMembership)?;
+        let version = self.send_heartbeat(membership).await.1?.version;
+        let mut states = self.watch();
+        let current = states.wait_for(|state| state.version >= version);
+        match tokio::time::timeout(STATE_AGE_MAX, current).await {
+            Ok(Ok(state)) => Ok(Arc::clone(&state)),
+            _ => Err(SessionError::Behind),
+        }
+    }
+
     /// Returns the latest known control state for a query: until the pin is dropped, the cluster deletes no block of
     /// this version, as long as this process is a member.
     pub fn pin(&self) -> (Arc<ControlState>, VersionPin) {

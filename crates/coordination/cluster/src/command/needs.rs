@@ -26,6 +26,7 @@ impl ControlCommand {
             Self::ReportJobs { .. } => ClusterLevel::DISCOVERED_JOBS,
             Self::ReportRates { .. } => ClusterLevel::TENANT_RATES,
             Self::BlockQuery { .. } | Self::UnblockQuery { .. } => ClusterLevel::BLOCKED_QUERIES,
+            Self::ChangeRules { .. } => ClusterLevel::UPLOADED_RULES,
             Self::RequireKey { .. } => ClusterLevel::CLUSTER_KEY,
             Self::WantSettings { wanted, .. } if wanted.replicas.is_some() => {
                 ClusterLevel::CHANGEABLE_REPLICAS

@@ -61,6 +61,7 @@ impl ControlState {
             ForgetImports { units } => self.edit(|blocks, _| blocks.forget_imports(&units)),
 
             ChangePushed { change } => self.change_pushed(change),
+            ChangeRules { change } => self.uploaded_rules.apply(change).map(|()| ControlResponse::Done),
             HearReplica { pair, replica, at_ms } => self.hear_replica(pair, &replica, at_ms),
             HearSamples { pair, report } => self.hear_samples(pair, &report),
         }

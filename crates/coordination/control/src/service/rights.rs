@@ -46,6 +46,7 @@ pub(crate) fn check_command(
         }
         ControlCommand::RequestDelete { .. }
         | ControlCommand::CleanDeletes { .. }
+        | ControlCommand::ChangeRules { .. }
         | ControlCommand::BlockQuery { .. }
         | ControlCommand::UnblockQuery { .. } => check_role(caller, MemberRole::Querier),
         ControlCommand::ReportTargets { .. } | ControlCommand::ReportJobs { .. } => {
