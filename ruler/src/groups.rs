@@ -1,12 +1,13 @@
 //! The rule groups of this process, with a worker for each group that has rules.
 //!
-//! Groups come from files and from `PrometheusRule`s, and change while the process runs. Unchanged groups keep running. A
+//! Groups come from files, `PrometheusRule`s and uploads, and change while the process runs. Unchanged groups keep running. A
 //! changed group gets a new worker, which starts when the old one has ended: it keeps the alerts of the remaining rules, and
 //! ends the series that its rules no longer produce. A removed group ends all its series, lets its alerts expire and releases its lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cluster::RuleNamespace;
 use parking_lot::Mutex;
 use service::ServiceContext;
 use session::ClusterSession;
@@ -57,7 +58,17 @@ struct RunningRules {
     config: RulerConfig,
     files: Vec<NamedFile>,
     resources: Arc<[NamedFile]>,
+    uploads: BTreeMap<UploadKey, ResolvedUpload>,
     running: Vec<RunningGroup>,
+}
+
+/// The namespace and the name of an uploaded group.
+pub(crate) type UploadKey = (RuleNamespace, String);
+
+/// An uploaded group with its defaults applied, which is kept so that one upload does not parse thousands of others again.
+struct ResolvedUpload {
+    file: NamedFile,
+    group: Arc<LoadedGroup>,
 }
 
 struct RunningGroup {
@@ -90,7 +101,13 @@ impl RetireSignal {
 impl GroupWorkers {
     /// Creates an empty set of workers; nothing runs before [`GroupWorkers::set_files`].
     pub(crate) fn new(ports: WorkerPorts, config: RulerConfig) -> Self {
-        let rules = RunningRules { config, files: Vec::new(), resources: Arc::new([]), running: Vec::new() };
+        let rules = RunningRules {
+            config,
+            files: Vec::new(),
+            resources: Arc::new([]),
+            uploads: BTreeMap::new(),
+            running: Vec::new(),
+        };
         Self { ports, rules: Mutex::new(rules) }
     }
 
@@ -126,6 +143,9 @@ impl GroupWorkers {
     pub(crate) fn set_files(&self, config: RulerConfig, files: Vec<NamedFile>) {
         self.ports.senders.configure(&config.alerting);
         let mut rules = self.rules.lock();
+        for upload in rules.uploads.values_mut() {
+            upload.group = resolve_upload(&upload.file, &config);
+        }
         (rules.config, rules.files) = (config, files);
         self.apply(&mut rules);
     }
@@ -137,12 +157,26 @@ impl GroupWorkers {
         self.apply(&mut rules);
     }
 
+    /// Adds or replaces uploaded groups, and removes those without a file. Must be called within a tokio runtime.
+    pub(crate) fn change_uploads(&self, changes: Vec<(UploadKey, Option<NamedFile>)>) {
+        let mut rules = self.rules.lock();
+        for (key, file) in changes {
+            match file.map(|file| ResolvedUpload { group: resolve_upload(&file, &rules.config), file }) {
+                Some(upload) => rules.uploads.insert(key, upload),
+                None => rules.uploads.remove(&key),
+            };
+        }
+        self.apply(&mut rules);
+    }
+
     /// Starts and ends workers to match the configured rules.
     fn apply(&self, rules: &mut RunningRules) {
         let known = std::mem::take(&mut rules.running).into_iter();
         let mut known: BTreeMap<String, RunningGroup> = known.map(|old| (old.group.lease(), old)).collect();
         let files = rules.files.iter().chain(&*rules.resources);
-        let groups: Arc<[_]> = files.flat_map(|file| resolve(file, &rules.config)).map(Arc::new).collect();
+        let uploads = rules.uploads.values().map(|upload| Arc::clone(&upload.group));
+        let groups: Arc<[_]> =
+            files.flat_map(|file| resolve(file, &rules.config)).map(Arc::new).chain(uploads).collect();
         // Before any worker starts, since workers look for other groups.
         self.ports.configured.set(Arc::clone(&groups));
         for group in groups.iter().cloned() {
@@ -252,4 +286,8 @@ impl GroupWorkers {
         );
         GroupWorker { evaluator, schedule, lease: group.lease(), catch_up }
     }
+}
+
+fn resolve_upload(file: &NamedFile, config: &RulerConfig) -> Arc<LoadedGroup> {
+    Arc::new(resolve(file, config).next().expect("an upload has one group"))
 }

@@ -1,7 +1,7 @@
 //! The ruler: evaluates recording rules and writes their results back as series; evaluates alerting rules and sends alerts to
 //! Alertmanagers.
 //!
-//! Stateless: rules come from files (`load`) and from `PrometheusRule`s, and may change at any time (`groups`); queries go to a
+//! Stateless: rules come from files (`load`), `PrometheusRule`s and the ruler API (`uploads`), and may change at any time (`groups`); queries go to a
 //! live querier (`query`), results to the shards through the writing port. Each rule group is a lease, `ruler/<file>/<group>`,
 //! so that one ruler of the cluster evaluates it; which ruler follows from the group's name and the live rulers (`assignment`). The
 //! life of a group in one process is:
@@ -49,6 +49,7 @@ mod rules_service;
 mod schedule;
 mod senders;
 mod status;
+mod uploads;
 mod worker;
 
 #[cfg(test)]
@@ -59,9 +60,10 @@ pub use backfill::BackfillRule;
 pub use error::RulerError;
 pub use joins::unsafe_joins;
 pub use lints::lints;
-pub use load::{RuleSyntax, parse_rules};
-pub use role::{RuleFiles, RulerAppenders, RulerRole};
+pub use load::{RuleSyntax, check_rules, parse_rules};
+pub use role::{RuleFiles, RuleSources, RulerAppenders, RulerRole};
 pub use rule_test::{RuleFailure, RuleTestOptions, RuleTester};
 pub use schedule::evaluation_span;
 pub use senders::KnownAlertmanagers;
 pub use status::{GroupStatus, MissingResults, RuleHealth, RuleStatus};
+pub use uploads::{RuleStore, RulerApi};

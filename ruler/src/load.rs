@@ -158,6 +158,15 @@ pub struct RuleSyntax {
 pub fn parse_rules(path: &Path, text: &str, syntax: RuleSyntax) -> Result<RuleFile, Vec<String>> {
     let file = config::rules::parse_with(text, syntax.unknown_keys)
         .map_err(|error| vec![format!("{}: {}", path.display(), chain(&error))])?;
+    let errors = check_rules(&file, syntax.parser);
+    if errors.is_empty() {
+        return Ok(file);
+    }
+    Err(errors.iter().map(|error| format!("{}: {error}", path.display())).collect())
+}
+
+/// Returns the errors in the expressions and templates of a file, each with its position.
+pub fn check_rules(file: &RuleFile, parser: ParserOptions) -> Vec<String> {
     let mut errors = Vec::new();
     for group in &file.groups {
         for rule in &group.rules {
@@ -165,9 +174,8 @@ pub fn parse_rules(path: &Path, text: &str, syntax: RuleSyntax) -> Result<RuleFi
                 RuleConfig::Recording(rule) => (&rule.record, &rule.expr, rule.position),
                 RuleConfig::Alerting(rule) => (&rule.alert, &rule.expr, rule.position),
             };
-            let location =
-                || format!("{}: {position}: group {:?}, rule {name:?}", path.display(), group.name);
-            if let Err(error) = promql::parse_with(expr, syntax.parser) {
+            let location = || format!("{position}: group {:?}, rule {name:?}", group.name);
+            if let Err(error) = promql::parse_with(expr, parser) {
                 errors.push(format!("{}: could not parse expression: {error}", location()));
             }
             if let RuleConfig::Alerting(rule) = rule {
@@ -176,7 +184,7 @@ pub fn parse_rules(path: &Path, text: &str, syntax: RuleSyntax) -> Result<RuleFi
             }
         }
     }
-    if errors.is_empty() { Ok(file) } else { Err(errors) }
+    errors
 }
 
 /// Returns a file's groups, with defaults applied.

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use access::FollowedTenants;
 use operator::OperatorFollower;
 use parking_lot::Mutex;
 use proto::connect::MESSAGE_BYTES_MAX;
@@ -22,7 +23,7 @@ use crate::load::{ConfiguredGroups, NamedFile, load, parse_rules};
 use crate::metrics::RulerMetrics;
 use crate::rules_service::RulesService;
 use crate::senders::{AlertSenders, SendersMetrics};
-use crate::{AlertmanagerAccess, GroupStatus, RuleSyntax, RulerConfig, RulerError, checks, outage};
+use crate::{AlertmanagerAccess, GroupStatus, RuleSyntax, RulerConfig, RulerError, checks, outage, uploads};
 
 /// The ruler role of one process.
 pub struct RulerRole {
@@ -32,7 +33,18 @@ pub struct RulerRole {
     alertmanagers: AlertmanagerAccess,
     /// The rule files that were read before the start.
     first: Mutex<Option<RuleFiles>>,
-    operator: Option<OperatorFollower>,
+    sources: RuleSources,
+}
+
+/// Where rules come from besides files. By default they come from nowhere else.
+#[derive(Default)]
+pub struct RuleSources {
+    /// Knows of `PrometheusRule`s.
+    pub operator: Option<OperatorFollower>,
+    /// Whether the groups of the ruler API are evaluated.
+    pub includes_uploads: bool,
+    /// The tenants that own such rules.
+    pub tenants: FollowedTenants,
 }
 
 /// Where the results of rules go.
@@ -63,7 +75,7 @@ impl RuleFiles {
 }
 
 impl RulerRole {
-    /// Reads the rule files and registers the metrics. The session need not have joined yet. `operator` knows of `PrometheusRule`s.
+    /// Reads the rule files and registers the metrics. The session need not have joined yet.
     ///
     /// # Errors
     /// The errors of [`RuleFiles::read`].
@@ -73,7 +85,7 @@ impl RulerRole {
         session: Arc<ClusterSession>,
         appenders: RulerAppenders,
         alertmanagers: AlertmanagerAccess,
-        operator: Option<OperatorFollower>,
+        sources: RuleSources,
         memory: Arc<MemoryPool>,
     ) -> Result<Self, RulerError> {
         let first = service::blocking(|| RuleFiles::read(config)).await;
@@ -94,7 +106,7 @@ impl RulerRole {
             senders: Arc::clone(&senders),
             gaps: DataGaps::default(),
             memory,
-            tenants: operator.as_ref().and_then(OperatorFollower::tenants),
+            tenants: sources.tenants.clone(),
             former_rules: Arc::new(FormerRules::new(configured.clone())),
             catch_up: CatchUpPorts::new(appenders.late, configured.clone(), first.config.catch_up_max_age),
             configured,
@@ -102,7 +114,7 @@ impl RulerRole {
         let groups = Arc::new(GroupWorkers::new(ports, first.config.clone()));
         let context = context.clone();
         let first = Mutex::new(Some(first));
-        Ok(Self { context, groups, senders, alertmanagers, first, operator })
+        Ok(Self { context, groups, senders, alertmanagers, first, sources })
     }
 
     /// Returns the service that reports the rules to queriers.
@@ -116,7 +128,7 @@ impl RulerRole {
         self.groups.status()
     }
 
-    /// Spawns a worker for each group that has rules, and follows the resources.
+    /// Spawns a worker for each group that has rules, and follows the uploads and the resources.
     pub fn start(&self) {
         self.context
             .spawn("alertmanagers", Arc::clone(&self.senders).run(self.alertmanagers.clusters.clone()));
@@ -137,7 +149,14 @@ impl RulerRole {
             shutdown.cancelled().await;
             Ok::<(), RulerError>(())
         });
-        let Some(operator) = self.operator.clone() else { return };
+        if self.sources.includes_uploads {
+            let following = uploads::follow(Arc::clone(&self.groups));
+            let shutdown = self.context.shutdown();
+            self.context.spawn("uploaded rules", async move {
+                shutdown.run_until_cancelled(following).await.transpose().map(drop)
+            });
+        }
+        let Some(operator) = self.sources.operator.clone() else { return };
         let rules = watch::Sender::<Arc<[NamedFile]>>::new(Arc::from([]));
         let mut seen = rules.subscribe();
         let groups = Arc::clone(&self.groups);

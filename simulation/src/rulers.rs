@@ -13,7 +13,7 @@ use config::ValueSources;
 use discovery::AlertingConfig;
 use http_client::StreamDialer;
 use model::{Epoch, NodeId, is_stale};
-use ruler::{AlertSettings, AlertmanagerAccess, RulerAppenders, RulerConfig, RulerRole};
+use ruler::{AlertSettings, AlertmanagerAccess, RuleSources, RulerAppenders, RulerConfig, RulerRole};
 use service::ServiceContext;
 use session::ClusterSession;
 use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
@@ -55,8 +55,16 @@ pub(crate) async fn run(environment: SimulationEnvironment, process: RulerProces
         StreamDialer::dialing(move |_| Ok(Box::new(alertmanager::connect(ruler_environment.clone()))));
     let alertmanagers = AlertmanagerAccess { dialer, ..AlertmanagerAccess::default() };
     let memory = storage::MemoryPool::new(u64::MAX);
-    let ruler =
-        RulerRole::build(config(), &context, session.clone(), results, alertmanagers, None, memory).await;
+    let ruler = RulerRole::build(
+        config(),
+        &context,
+        session.clone(),
+        results,
+        alertmanagers,
+        RuleSources::default(),
+        memory,
+    )
+    .await;
     let ruler = ruler.expect("the rules are valid");
     ruler.start();
     use_lost_leases(&environment, &session).await;

@@ -26,7 +26,8 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    AlertSettings, AlertmanagerAccess, RuleFiles, RulerAppenders, RulerConfig, RulerError, RulerRole,
+    AlertSettings, AlertmanagerAccess, RuleFiles, RuleSources, RulerAppenders, RulerConfig, RulerError,
+    RulerRole,
 };
 
 /// What the ruler did, in order.
@@ -210,8 +211,16 @@ impl RulerBench {
         let appenders = RulerAppenders { current: self.appender.clone().unwrap_or(recorder), late };
         let clusters = context.metrics().register(KubernetesClusters::register);
         let alertmanagers = AlertmanagerAccess { clusters, ..AlertmanagerAccess::default() };
-        RulerRole::build(self.config(), context, session, appenders, alertmanagers, None, self.memory.clone())
-            .await
+        RulerRole::build(
+            self.config(),
+            context,
+            session,
+            appenders,
+            alertmanagers,
+            RuleSources::default(),
+            self.memory.clone(),
+        )
+        .await
     }
 
     /// Starts a ruler; the context stops it.

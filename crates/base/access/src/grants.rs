@@ -11,18 +11,21 @@ pub enum Right {
     Write,
     /// Create, change and expire silences.
     Silence,
+    /// Upload and delete rule groups through the ruler API.
+    Rules,
     /// Everything that concerns the cluster itself.
     Admin,
 }
 
 impl Right {
-    pub(crate) const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Silence, Self::Admin];
+    pub(crate) const ALL: [Self; 5] = [Self::Read, Self::Write, Self::Silence, Self::Rules, Self::Admin];
 
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Read => "read",
             Self::Write => "write",
             Self::Silence => "silence",
+            Self::Rules => "rules",
             Self::Admin => "admin",
         }
     }

@@ -143,16 +143,27 @@ impl Tenants {
         let tenant = self.for_namespace(namespace);
         let values = tenant.map(|tenant| self.values(tenant)).unwrap_or_default();
         let value = values.iter().find(|value| *value == namespace).or(values.first());
-        let value = value.map_or(namespace, String::as_str).to_owned();
-        let readable = self.shared.iter().cloned().chain([value.clone()]).collect();
-        Some(NamespaceOwner {
-            tenant: tenant.unwrap_or(namespace).to_owned(),
-            limits: self.limits(tenant.unwrap_or(namespace)),
+        Some(self.confine(tenant.unwrap_or(namespace), value.map_or(namespace, String::as_str)))
+    }
+
+    /// Returns what a tenant's groups in a namespace of the ruler API are confined to: the first part of the namespace, between
+    /// slashes, that is a value of the tenant, or else its first value. `None` if it has no value.
+    pub fn confine_upload(&self, tenant: &str, namespace: &str) -> Option<NamespaceOwner> {
+        let values = self.values(tenant);
+        let named = namespace.split('/').find_map(|part| values.iter().find(|value| *value == part));
+        Some(self.confine(tenant, named.or(values.first())?))
+    }
+
+    fn confine(&self, tenant: &str, value: &str) -> NamespaceOwner {
+        let readable = self.shared.iter().cloned().chain([value.to_owned()]).collect();
+        NamespaceOwner {
+            tenant: tenant.to_owned(),
+            limits: self.limits(tenant),
             label: self.label.clone(),
-            value,
+            value: value.to_owned(),
             readable: TenantScope::from_values(&self.label, readable)
                 .expect("the file's check limits the shared values"),
-        })
+        }
     }
 }
 
@@ -185,6 +196,23 @@ mod tests {
             );
             let tenants = policy(&text).expect("a valid file").tenants;
             assert_eq!(tenants.alert_owner(value), expected, "{label} {value}");
+        }
+    }
+
+    #[test]
+    fn an_upload_cannot_choose_the_value_of_another_tenant() {
+        let text = "{platform_namespaces: [monitoring], tenants: {payments: {values: [pay, pay-dev]}}, \
+                    grants: [{user: a, tenants: all, may: [rules]}]}";
+        let tenants = policy(text).expect("a valid file").tenants;
+        for (tenant, namespace, expected) in [
+            ("payments", "alloy/pay-dev/pay/1", Some("pay-dev")),
+            ("payments", "shop", Some("pay")),
+            ("shop", "monitoring", Some("shop")),
+            ("monitoring", "monitoring", Some("monitoring")),
+            ("pay", "pay", None),
+        ] {
+            let value = tenants.confine_upload(tenant, namespace).map(|owner| owner.value);
+            assert_eq!(value.as_deref(), expected, "{tenant} {namespace}");
         }
     }
 

@@ -23,7 +23,7 @@ pub(crate) use otlp::Otlp;
 pub(crate) use remote_read::RemoteRead;
 pub(crate) use remote_write::{Queue, RemoteWrite};
 pub(crate) use rule_tests::{AlertCase, QueryCase, RuleTest, RuleTestFile};
-pub(crate) use rules::{Group, Rule, RuleFile};
+pub(crate) use rules::{Group, NamespaceFile, Rule, RuleFile};
 pub(crate) use scrape::{Relabel, Scrape, StaticGroup};
 pub(crate) use storage::Storage;
 pub(crate) use tracing::Tracing;

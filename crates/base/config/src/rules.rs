@@ -3,6 +3,7 @@
 //! Expressions stay text: the crate that evaluates them parses them, and reports errors at the rule's [`TextPosition`].
 
 mod reads;
+pub mod uploads;
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};

@@ -17,6 +17,8 @@ pub enum Access {
     Write,
     /// Like `Write`, for silences.
     Silence,
+    /// Like `Write`, for the groups of the ruler API.
+    Rules,
     /// Changes the cluster, and its handler refuses unless a flag enables it.
     Admin,
 }
@@ -32,6 +34,7 @@ impl Access {
             Self::Cancel => "cancel",
             Self::Write => "write",
             Self::Silence => "silence",
+            Self::Rules => "rules",
             Self::Admin => "admin",
         }
     }

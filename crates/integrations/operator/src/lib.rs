@@ -107,11 +107,6 @@ impl OperatorFollower {
         Self { tenants, ..self }
     }
 
-    /// Returns the tenants to which it confines resources.
-    pub fn tenants(&self) -> FollowedTenants {
-        self.tenants.clone()
-    }
-
     /// Keeps the jobs in line with the resources, until it is dropped. `global` supplies the settings that they leave out.
     pub fn run(
         self,

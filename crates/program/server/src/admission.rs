@@ -101,7 +101,10 @@ impl Admission {
             Access::Probe => return Ok(None),
             Access::Write if is_change => Need::Some(Right::Write),
             Access::Silence if is_change => Need::Some(Right::Silence),
-            Access::Read | Access::Cancel | Access::Write | Access::Silence => Need::Some(Right::Read),
+            Access::Rules if is_change => Need::Some(Right::Rules),
+            Access::Read | Access::Cancel | Access::Write | Access::Silence | Access::Rules => {
+                Need::Some(Right::Read)
+            }
             Access::ReadAll => Need::All(Right::Read),
             Access::Inspect | Access::Admin => Need::All(Right::Admin),
         };

@@ -60,7 +60,7 @@ fn roles_using(flag: &str) -> &'static [MemberRole] {
         ("query", "max-samples" | "max-memory-bytes" | "max-total-memory-bytes") => {
             &[Querier, Ingester, Gateway]
         }
-        ("query" | "http", _) | ("web", "enable-admin-api") => &[Querier],
+        ("query" | "http", _) | ("web", "enable-admin-api" | "enable-ruler-api") => &[Querier],
         ("alertmanager", "config-file") => &[Alertmanager],
         ("alertmanager" | "rules", _) => &[Ruler],
         ("storage", "block-duration" | "log-shipping-interval") | ("otlp" | "kubernetes", _) => &[Ingester],

@@ -27,6 +27,8 @@ pub struct ServerAddress {
     client: Arc<HttpClientSettings>,
     /// `None` for probes, which must report a failure at once.
     first_contact: Option<Arc<FirstContact>>,
+    /// The value of `X-Scope-OrgID`.
+    tenant: Option<HeaderValue>,
 }
 
 /// Headers with values that are known beforehand.
@@ -65,12 +67,22 @@ impl ServerAddress {
     pub(crate) fn with_client(url: &str, client: Arc<HttpClientSettings>) -> Result<Self, config::UrlError> {
         let mut url = HttpUrl::parse(url)?;
         url.path_and_query.truncate(url.path_and_query.trim_end_matches('/').len());
-        Ok(Self { url, client, first_contact: None })
+        Ok(Self { url, client, first_contact: None, tenant: None })
     }
 
     /// Retries the first request for a limited time while no connection can be made.
     pub fn retrying_first_contact(self) -> Self {
         Self { first_contact: Some(Arc::default()), ..self }
+    }
+
+    /// Names a tenant in every request.
+    ///
+    /// # Errors
+    /// If the name cannot stand in a header.
+    pub fn with_tenant(self, name: &str) -> Result<Self, FatalError> {
+        let tenant = HeaderValue::from_str(name)
+            .map_err(|error| FatalError::usage(format!("invalid tenant {name:?}: {error}")))?;
+        Ok(Self { tenant: Some(tenant), ..self })
     }
 
     /// Sends a request with parameters in the URL, which must be short, and returns the body of the response.
@@ -105,6 +117,11 @@ impl ServerAddress {
         self.call(Method::POST, path, headers, body).await
     }
 
+    /// Deletes what a path names.
+    pub async fn delete(&self, path: &str) -> Result<(), ServerError> {
+        self.call(Method::DELETE, path, &[], Vec::new()).await.map(drop)
+    }
+
     async fn call(
         &self,
         method: Method,
@@ -116,7 +133,8 @@ impl ServerAddress {
         let headers = headers.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value)));
         let url =
             HttpUrl { path_and_query: format!("{}{target}", self.url.path_and_query), ..self.url.clone() };
-        let headers = HeaderMap::from_iter(headers);
+        let tenant = self.tenant.clone().map(|tenant| (HeaderName::from_static("x-scope-orgid"), tenant));
+        let headers = HeaderMap::from_iter(headers.chain(tenant));
         let body = Bytes::from(body);
         let send = || async {
             let request =

@@ -67,8 +67,9 @@ async fn guard(
 ) -> Response {
     let RouteGuard { own, admission, pool } = &*shared;
     let (mut head, body) = request.into_parts();
-    let is_change = matches!(access, Access::Cancel | Access::Write | Access::Silence | Access::Admin)
-        && !matches!(head.method, Method::GET | Method::HEAD | Method::OPTIONS);
+    let is_change =
+        matches!(access, Access::Cancel | Access::Write | Access::Silence | Access::Rules | Access::Admin)
+            && !matches!(head.method, Method::GET | Method::HEAD | Method::OPTIONS);
     if is_change && !own.may_change(&head.headers) {
         let text = "cross-site request refused: allow its origin with --web.cors.origin\n";
         return (StatusCode::FORBIDDEN, text).into_response();

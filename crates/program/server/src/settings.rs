@@ -123,6 +123,8 @@ pub(crate) struct ProcessSettings {
     pub(crate) log_level: LogLevel,
     /// Whether series may be deleted over HTTP.
     pub(crate) admin_api: bool,
+    /// Whether rule groups may be uploaded over HTTP.
+    pub(crate) ruler_api: bool,
     /// Whether a reload may be requested over HTTP.
     pub(crate) lifecycle_api: bool,
     /// The file with the jobs.
@@ -382,6 +384,7 @@ fn merge(
         features: FeatureFlags::new(&process.features),
         log_level: process.logs.level,
         admin_api: process.admin_api,
+        ruler_api: process.ruler_api,
         lifecycle_api: process.reload.lifecycle_api,
         scrape_file,
         node_file: None,

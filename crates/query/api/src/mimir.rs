@@ -1,5 +1,5 @@
-//! Refuses what Mimir's tools upload, rules and Alertmanager configurations, and alerts for Alertmanager's removed API v1, with a
-//! line that says where Norn takes them.
+//! Refuses uploads of Alertmanager configurations, alerts for Alertmanager's removed API v1, and the administration of Mimir's
+//! rulers, with a line that says what to do instead. The ruler API itself is in the crate `ruler`.
 
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
@@ -12,17 +12,8 @@ use crate::ApiError;
 use crate::endpoint::refuse;
 use crate::form::FORM_BYTES_MAX;
 
-/// Mimir's ruler API, with the older paths of Cortex. `/api/v1/rules` itself is Prometheus's list of rules.
-const RULER_PATHS: [&str; 6] = [
-    "/prometheus/config/v1/rules",
-    "/prometheus/config/v1/rules/{*rest}",
-    "/api/prom/rules",
-    "/api/prom/rules/{*rest}",
-    "/api/v1/rules/{*rest}",
-    "/ruler/{*rest}",
-];
-const RULER_REFUSAL: &str = "Mimir's ruler API is not supported: Norn reads rules from rule_files and from PrometheusRule \
-                             resources, and lists them at /api/v1/rules";
+const RULER_REFUSAL: &str = "the administration of Mimir's rulers is not supported: /api/v1/rules lists all rules, and the \
+                             ruler API is at /prometheus/config/v1/rules";
 
 /// The top-level keys of mimirtool's upload, and of a plain `alertmanager.yml`.
 const ALERTMANAGER_KEYS: [&str; 4] = ["alertmanager_config", "template_files", "route", "receivers"];
@@ -30,12 +21,12 @@ const ALERTMANAGER_REFUSAL: &str = "an Alertmanager configuration cannot be uplo
                                     --alertmanager.config-file and from AlertmanagerConfig resources";
 const ALERTS_REFUSAL: &str = "this path only lists alerts: post alerts to /api/v2/alerts, since Alertmanager's API v1 is not supported";
 
-/// Returns the routes of Mimir's ruler. They answer 400, since mimirtool takes 404 for a tenant without rules.
+/// Returns the route for the ring of Mimir's rulers, and their requests about all tenants.
 pub(crate) fn ruler_routes() -> RouteTable {
     let refusal = async || refuse(&ApiError::BadData(RULER_REFUSAL.to_owned()));
-    RouteTable::new(RULER_PATHS.map(|path| {
-        Endpoint::new(Access::Read, path, "Mimir's ruler API: not supported").serve(any(refusal))
-    }))
+    let endpoint =
+        Endpoint::new(Access::Read, "/ruler/{*rest}", "Administration of Mimir's rulers: not supported");
+    RouteTable::new([endpoint.serve(any(refusal))])
 }
 
 /// Makes Prometheus's list of alerts refuse what Mimir and old Alertmanagers accept at the same path.

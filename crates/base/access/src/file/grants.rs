@@ -162,7 +162,7 @@ fn granted(raw: Option<&YamlTree>, tenants: &Tenants) -> Result<GrantedTenants, 
 }
 
 fn rights(raw: &[SpannedText], path: &KeyPath, errors: &mut ConfigErrors) -> Vec<Right> {
-    const KNOWN: &str = "read, write, silence and admin";
+    const KNOWN: &str = "read, write, silence, rules and admin";
     if raw.is_empty() {
         errors.add(path, format!("missing: list some of {KNOWN}"));
     }

@@ -5,6 +5,7 @@ use serde_saphyr::Spanned;
 use super::section;
 use crate::check::SpannedText;
 use crate::labels::RawLabels;
+use crate::schema::OpaqueValue;
 
 section! {
     /// The whole file.
@@ -12,6 +13,14 @@ section! {
         read { groups: Vec<Option<Group>>, }
         unsupported {}
         ignored { namespace, }
+    }
+}
+
+section! {
+    /// A file whose groups are uploaded to a namespace of the ruler API.
+    NamespaceFile {
+        namespace: SpannedText,
+        groups: Vec<Option<Group>>,
     }
 }
 
@@ -36,6 +45,13 @@ section! {
             align_evaluation_time_on_interval, concurrency, eval_alignment, eval_offset, headers, notifier_headers,
             source_tenants, tenant,
         }
+    }
+}
+
+impl Group {
+    /// Returns Mimir's list of the tenants that the group reads, unless it is empty.
+    pub(crate) fn source_tenants(&self) -> Option<&Spanned<OpaqueValue>> {
+        self.source_tenants.as_ref().filter(|tenants| !tenants.value.is_harmless())
     }
 }
 

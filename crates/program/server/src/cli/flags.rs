@@ -334,6 +334,9 @@ pub(crate) struct ProcessFlags {
     /// Enable API endpoints for admin control actions
     #[arg(long = "web.enable-admin-api")]
     pub(crate) admin_api: bool,
+    /// Enable Mimir's ruler API, through which clients upload rule groups
+    #[arg(long = "web.enable-ruler-api")]
+    pub(crate) ruler_api: bool,
     /// Always on; accepted as Prometheus has it
     #[arg(long = "web.enable-remote-write-receiver", hide = true)]
     pub(crate) _remote_write_receiver: bool,

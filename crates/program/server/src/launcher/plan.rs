@@ -208,6 +208,7 @@ fn node(
     arguments.extend(flags.process.alerts.arguments());
     arguments.extend(FeatureFlags::new(&flags.process.features).flag());
     arguments.extend(flags.process.admin_api.then(|| "--web.enable-admin-api".to_owned()));
+    arguments.extend(flags.process.ruler_api.then(|| "--web.enable-ruler-api".to_owned()));
     // Scrapers and rulers follow the file, ingesters its limits, and queriers show it; Alertmanagers have one of their own.
     if !matches!(role, MemberRole::Gateway | MemberRole::Compactor) {
         arguments.extend(flags.process.reload.arguments(&flags.process.features));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ::querier::{AdminApi, GlobalQueries, QuerierConfig, QuerierMode, QuerierRole, WriteCredentials};
+use ::ruler::{RuleStore, RulerApi};
 use api::{External, ProcessStatus, QueryLimits};
 use cluster::MemberRole;
 use model::TimestampMs;
@@ -47,6 +48,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         write_credentials: write_credentials(settings),
         ..QuerierConfig::default()
     };
+    let uploads = ruler_api(settings, &session).into_routes(builder.context);
     let querier = QuerierRole::build(config, builder.context, session).await;
     let querier = querier.map_err(|error| FatalError::usage(error.to_string()))?;
     let log = querier.query_log();
@@ -63,7 +65,27 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         }
     };
     let clusters = Some(querier.cluster_routes());
-    Ok(BuiltRole { http, grpc: querier.grpc_routes(), clusters, role: Box::new(querier), ingester: None })
+    Ok(BuiltRole {
+        http: http.merge(uploads),
+        grpc: querier.grpc_routes(),
+        clusters,
+        role: Box::new(querier),
+        ingester: None,
+    })
+}
+
+fn ruler_api(settings: &ProcessSettings, session: &Arc<ClusterSession>) -> RulerApi {
+    if settings.querier_mode == QuerierMode::Tier || settings.bucket.is_read_only || settings.is_agent {
+        RulerApi::Off(
+            "this Norn evaluates no uploaded rules: use the ruler API of a cluster that stores samples",
+        )
+    } else if settings.ruler_api {
+        RulerApi::On(RuleStore::new(Arc::clone(session), settings.features.parser()))
+    } else {
+        RulerApi::Off(
+            "the ruler API is off: start the queriers with --web.enable-ruler-api, or use rule_files or PrometheusRule resources",
+        )
+    }
 }
 
 /// The processes of `norn cluster` share one web configuration, and the token stands in for the client certificate that its

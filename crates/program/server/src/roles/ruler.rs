@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::ruler::{AlertSettings, AlertmanagerAccess, RuleSyntax, RulerAppenders, RulerConfig, RulerRole};
+use ::ruler::{
+    AlertSettings, AlertmanagerAccess, RuleSources, RuleSyntax, RulerAppenders, RulerConfig, RulerRole,
+};
 use alerts::AlertTimes;
 use cluster::MemberRole;
 use discovery::Config;
@@ -24,13 +26,16 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         OperatorFollower::new(config.clone(), builder.clusters())
             .with_tenants(builder.process.admission.tenants())
     });
+    // The groups in a bucket that is only read are another cluster's, and their alerts would have its labels.
+    let includes_uploads = !settings.bucket.is_read_only;
+    let sources = RuleSources { operator, includes_uploads, tenants: builder.process.admission.tenants() };
     let config = with_file(&by_flags(settings), &settings.config);
     let current = Arc::new(ForwardingAppender::new(writer.clone(), builder.remotes()?));
     let appenders = RulerAppenders { current, late: writer };
     let alertmanagers = AlertmanagerAccess { clusters: builder.clusters(), ..AlertmanagerAccess::default() };
     let memory = storage::MemoryPool::within(u64::MAX, &builder.process.memory);
     let ruler =
-        RulerRole::build(config, builder.context, session, appenders, alertmanagers, operator, memory).await;
+        RulerRole::build(config, builder.context, session, appenders, alertmanagers, sources, memory).await;
     let ruler =
         Arc::new(ruler.map_err(|error| FatalError::usage(format!("rules: {}", service::chain(&error))))?);
     builder.reloaded().ruler = Some(Arc::clone(&ruler));
