@@ -6,6 +6,7 @@ mod doctor;
 mod history;
 mod query;
 mod recover;
+mod rules;
 mod test_rules;
 mod tools;
 mod transfer;
@@ -23,6 +24,7 @@ pub(crate) use history::{
 };
 pub(crate) use query::{EvaluateFlags, QueryOutput, TopFlags};
 pub(crate) use recover::{RecoverBucketFlags, RecoverCommand, RecoverDiskFlags, RecoverFlags};
+pub(crate) use rules::{ListRulesFlags, RulerApiFlags, RulesCommand, SyncRulesFlags};
 pub(crate) use test_rules::{TestCommand, TestFlags, TestRulesFlags};
 pub(crate) use tools::{
     BlockCommand, BlockFlags, BlockSourceFlags, BucketCommand, BucketFlags, CheckAlertmanagerConfigFlags,
@@ -62,6 +64,9 @@ pub enum ToolCommand {
     Check(CheckCommand),
     /// Check an installation before it starts: configuration, bucket, Kubernetes, remote clusters
     Doctor(DoctorFlags),
+    /// List, diff and sync rule groups through the ruler API, like mimirtool rules
+    #[command(subcommand)]
+    Rules(RulesCommand),
     /// Run unit tests for rules, like promtool test
     Test(TestFlags),
     /// Import blocks from another database into a running cluster

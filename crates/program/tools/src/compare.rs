@@ -29,6 +29,7 @@ use futures::{Stream, StreamExt as _, stream};
 use model::TimestampMs;
 use server::fatal::FatalError;
 
+pub(crate) use self::dashboards::list_files;
 use crate::cli::{CompareCheck, CompareFlags, OutputFormat};
 use crate::progress::Progress;
 use crate::tools::print_json;

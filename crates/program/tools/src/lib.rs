@@ -6,6 +6,7 @@
 //! - `import` and `export` move samples between Norn and other databases; `compare` shows whether a move is complete.
 //!   `import` also backfills recording rules.
 //! - `query` prints the result of an expression; `check` validates files, and `doctor` an installation; `test_rules` runs unit tests of rules.
+//! - `rules` lists and syncs the groups of the ruler API.
 
 mod admin;
 mod backup;
@@ -21,6 +22,7 @@ mod key;
 mod progress;
 mod query;
 mod recover;
+mod rules;
 mod test_rules;
 mod tools;
 
@@ -47,6 +49,7 @@ pub fn run(command: &ToolCommand) -> Result<(), FatalError> {
         ToolCommand::Key(flags) => key::run(flags),
         ToolCommand::Check(command) => check::run(command),
         ToolCommand::Doctor(flags) => doctor::run(flags),
+        ToolCommand::Rules(command) => rules::run(command),
         ToolCommand::Test(flags) => test_rules::run(flags),
         ToolCommand::Import(ImportCommand::Tsdb(flags)) => import::run(flags),
         ToolCommand::Backfill(flags) => import::backfill::run(flags),

@@ -25,7 +25,7 @@ pub(super) struct Dashboard {
 }
 
 /// Returns a file itself, or all files below a directory. Hidden ones are left out: a mounted ConfigMap has its copies there.
-pub(super) fn list_files(path: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn list_files(path: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     // Links may form a circle.
     let mut visited = BTreeSet::new();
