@@ -72,6 +72,7 @@ CLUSTER: Tree = {
         "roleSecrets": {"querier": "web"},
     },
     "adminApi": {"enabled": True, "webConfigSecret": "web"},
+    "rulerApi": {"enabled": True},
     "service": {"port": 9100},
     "ruleFiles": {"a.yml": RULES},
     "jobs": {"command": ["backfill", "/etc/norn/rules/a.yml", "--start=10m", "--config.file=/etc/norn/config/norn.yml"]},

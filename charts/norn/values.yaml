@@ -120,6 +120,9 @@ scrape:
 prometheusConfig: {}
 # -- Files of recording and alerting rules by name, each {groups: [...]}
 ruleFiles: {}
+rulerApi:
+  # -- Take rule groups from mimirtool, Alloy and `norn rules`. Without `access`, whoever may query may change them: docs/ruler-api.md
+  enabled: false
 # -- Secrets of this namespace, each mounted at /etc/norn/secrets/NAME in scrapers, rulers and queriers; those that access.issuers name, in all roles
 secrets: []
 

@@ -57,6 +57,7 @@ web:
     basic_auth: {username: norn, password_file: /etc/norn/web/password}
     tls_config: {ca_file: /etc/norn/web/ca.crt, server_name: norn}
   roleSecrets: {querier: norn-readers}
+rulerApi: {enabled: true}
 adminApi: {enabled: true, webConfigSecret: norn-admins}
 recovery: {takeOverBucket: true, logShippingInterval: 30s}
 extraObjects:

@@ -75,6 +75,9 @@ http.config.file: /etc/norn/config/http-client.yml
 {{- if eq .component "admin" }}
 web.enable-admin-api: null
 {{- end }}
+{{- if and ($values.rulerApi).enabled (has .role (list "querier" "standalone")) }}
+web.enable-ruler-api: null
+{{- end }}
 {{- end }}
 
 {{/* A quantity of Kubernetes as a plain number. */}}

@@ -95,6 +95,7 @@ app.kubernetes.io/component: {{ .root.Values.separateRoles | ternary .role (incl
   {{- $_ := merge $unused (dict "ruleFiles" $values.ruleFiles "alertmanager" (include "norn.alertmanagerSecret" .) "externalLabels" $values.externalLabels "minio.enabled" $values.minio.enabled "recovery.takeOverBucket" $values.recovery.takeOverBucket) -}}
   {{- range list "rule_files" "scrape_config_files" "remote_write" }}{{ $_ := set $unused (print "prometheusConfig." .) (get $values.prometheusConfig .) }}{{ end -}}
 {{- end -}}
+{{- if has $mode (list "hub" "spoke" "readonly") }}{{ $_ := set $unused "rulerApi.enabled" ($values.rulerApi).enabled }}{{ end -}}
 {{- if not (include "norn.discovers" .) }}{{ $_ := set $unused "prometheusConfig.scrape_configs" $values.prometheusConfig.scrape_configs }}{{ end -}}
 {{- if eq $mode "spoke" -}}
   {{- $_ := set $unused "otherClusters" (include "norn.global" .) -}}

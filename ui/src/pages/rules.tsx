@@ -56,10 +56,30 @@ function quoteForShell(text: string): string {
   return /^[\w./:-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }
 
-function BackfillCommand({ group, span, flag }: { group: RuleGroup; span: { start: string; end: string }; flag?: string }) {
+/** Tells where a group comes from by the name of its file, which is all that Prometheus's API has for that. */
+function findSource(group: RuleGroup): { kind: string; name: string } {
   // The file of another cluster's group begins with the name of that cluster.
   const prefix = `${group.cluster?.name}:`;
   const file = group.file.startsWith(prefix) ? group.file.slice(prefix.length) : group.file;
+  const [, tenant, namespace] = /^ruler-api(?:@([^/]+))?\/(.+)$/.exec(file) ?? [];
+  if (namespace) return { kind: tenant ? `ruler API, tenant ${tenant}, namespace` : 'ruler API, namespace', name: namespace };
+  const [, resource] = /^([^/]+)-[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}\.yaml$/.exec(file) ?? [];
+  return resource ? { kind: 'PrometheusRule', name: resource } : { kind: 'file', name: file };
+}
+
+function GroupSource({ group }: { group: RuleGroup }) {
+  const { kind, name } = findSource(group);
+  return (
+    <span title={group.file}>
+      {kind} <span className="mono">{name}</span>
+    </span>
+  );
+}
+
+function BackfillCommand({ group, span, flag }: { group: RuleGroup; span: { start: string; end: string }; flag?: string }) {
+  const source = findSource(group);
+  // Other groups must be copied into a file first.
+  const file = source.kind === 'file' ? source.name : 'FILE';
   // The span includes its end, and --end does not.
   const end = new Date(Date.parse(span.end) + 1).toISOString();
   const words = ['norn backfill', quoteForShell(file), flag, `--group=${quoteForShell(group.name)}`, `--start=${span.start}`, `--end=${end}`];
@@ -102,7 +122,7 @@ export default function RulesPage() {
       <Answered of={rules}>
         {({ groups }) => {
           if (groups.length === 0) {
-            return <Empty title="There are no rules">Rulers evaluate the rules of the files that rule_files names.</Empty>;
+            return <Empty title="There are no rules">Rulers evaluate the rules of rule_files, of PrometheusRule resources, and of the ruler API.</Empty>;
           }
           const isMeant = (rule: Rule) => `${rule.name} ${rule.query}`.toLowerCase().includes(text.toLowerCase()) && (health === '' || rule.health === health);
           const all = groups.flatMap((group) => group.rules);
@@ -126,7 +146,7 @@ export default function RulesPage() {
                   title={areMany && group.cluster ? `${group.name} in ${group.cluster.name}` : group.name}
                   aside={
                     <span>
-                      <span className="mono">{group.file}</span>, every {duration(group.interval * 1000)}, took {seconds(group.evaluationTime)}
+                      <GroupSource group={group} />, every {duration(group.interval * 1000)}, took {seconds(group.evaluationTime)}
                     </span>
                   }
                 >
