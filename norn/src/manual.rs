@@ -35,6 +35,7 @@ pub(crate) static MANUAL: Manual = include_pages![
     "prometheus.md",
     "pushing.md",
     "retention.md",
+    "ruler-api.md",
     "sending.md",
     "sizing.md",
     "stack.md",

@@ -13,6 +13,7 @@
 //! A second directory then has a log that removes deleted series from full heads.
 //! From level 7 on, the limits in the first one exempt ended series.
 //! `stores_a_directory_with_replacements` writes a third, with a replacement that stands and one that was undone.
+//! `stores_a_directory_with_uploads` writes a fourth, with an uploaded rule group and a deleted one.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -47,6 +48,8 @@ const LEVEL_4_QUERIES: [&str; 3] = ["paired", "delta_total", "late"];
 /// Asked of downsampled data. Its sample is on the border of an interval, [`BORDER_MS`].
 const ON_BORDER_QUERY: &str = "sum_over_time(on_border[5m] @ 1749999600)";
 const BORDER_MS: i64 = 1_749_999_600_000;
+const UPLOADS_PATH: &str = "/prometheus/config/v1/rules";
+const UPLOADED_GROUP: &str = "{name: idle, rules: [{record: nothing, expr: never_written}]}\n";
 const DATA: &str = "data.tar.zst";
 const RESPONSES: &str = "answers.json";
 
@@ -376,6 +379,42 @@ async fn stores_a_directory_with_replacements() {
         &responses,
         &stored().join(format!("{}-level-{level}-replacements", read_release(&binary))),
     );
+}
+
+#[tokio::test]
+#[ignore = "writes a directory to be committed"]
+async fn stores_a_directory_with_uploads() {
+    let binary =
+        std::env::var_os("NORN_TEST_STORES").map(PathBuf::from).expect("NORN_TEST_STORES names a binary");
+    let dir = tempfile::tempdir().expect("a directory");
+    let flags = ["--web.enable-ruler-api".to_owned()];
+    let norn = start_with_flags(BinaryRelease::Earlier(&binary), dir.path(), "", &flags).await;
+    let api = norn.api();
+    crate::backfill::await_level(&api).await;
+    for namespace in ["kept", "deleted"] {
+        let upload = reqwest::Client::new().post(format!("{}{UPLOADS_PATH}/{namespace}", api.url()));
+        assert_eq!(upload.body(UPLOADED_GROUP).send().await.expect("an answer").status(), 202);
+    }
+    assert_eq!(api.delete(&format!("{UPLOADS_PATH}/deleted")).await, Ok(202));
+    write(&norn, 0).await;
+    let responses = json!({"deleted": ask(&api, "deleted").await.expect("an answer")});
+    let level = &api.data("/api/v1/status/cluster", &[]).await.expect("a status")["level"];
+    drop(norn);
+    pack(dir.path(), &responses, &stored().join(format!("{}-level-{level}-uploads", read_release(&binary))));
+}
+
+#[tokio::test]
+async fn stored_uploads_are_read_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack(&stored().join("0.6.0-level-7-uploads"), dir.path());
+    let flags = ["--web.enable-ruler-api".to_owned()];
+    let norn = start_with_flags(BinaryRelease::Today, dir.path(), "", &flags).await;
+    let list = until("the uploaded groups", async || {
+        let (status, text) = norn.api().get(UPLOADS_PATH).await?;
+        if status == 200 { Ok(text) } else { Err(text) }
+    })
+    .await;
+    assert_eq!(list, format!("'kept':\n-\n  {UPLOADED_GROUP}"));
 }
 
 fn pack(dir: &Path, responses: &Value, target: &Path) {

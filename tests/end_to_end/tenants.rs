@@ -8,6 +8,7 @@ mod limits;
 mod mimir;
 mod operator;
 mod resource_limits;
+mod ruler_api;
 mod survival;
 mod twin;
 mod usage;

@@ -19,8 +19,8 @@ use serde_json::{Value, json};
 use tests::pki::TestAuthority;
 use tonic::{Code, Response, Status, Streaming};
 
-use super::{TenantClient, alerts, configure, start_cluster};
-use crate::harness::{NornProcess, ScrapeTarget, free_ports, now_ms, series, until};
+use super::{FLAGS, TenantClient, alerts, configure, ruler_api};
+use crate::harness::{LocalCluster, NornProcess, ScrapeTarget, free_ports, now_ms, series, until};
 
 const MARKER: &str = "zebra";
 const EVERYTHING: &str = r#"{__name__=~".+"}"#;
@@ -145,9 +145,11 @@ async fn routes(root: &TenantClient) -> Vec<(Method, String)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_route_of_any_role_shows_another_tenant() {
     let dir = tempfile::tempdir().expect("a directory");
-    let _targets = configure_both(dir.path(), "", "").await;
-    let cluster = start_cluster(dir.path()).await;
+    let _targets = configure_both(dir.path(), "", &ruler_api::grant_rules()).await;
+    let flags = Vec::from_iter(FLAGS.into_iter().chain([ruler_api::ENABLE]).map(str::to_owned));
+    let cluster = LocalCluster::start(dir.path(), &flags).await;
     let [_, other, _] = TenantClient::all(cluster.api().address());
+    other.upload("/namespace", "{name: group, rules: [{record: zebra, expr: zebra_never}]}").await;
     let silence = leave_marker(&other).await;
     let mut showing = BTreeSet::new();
     let mut errors = Vec::new();

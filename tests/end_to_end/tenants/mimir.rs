@@ -2,13 +2,14 @@
 
 use reqwest::Method;
 
+use super::ruler_api::grant_rules;
 use super::{TenantClient, configure, start_standalone};
 use crate::harness::until;
 
 #[tokio::test]
 async fn data_sources_are_answered_and_uploads_are_refused() {
     let dir = tempfile::tempdir().expect("a directory");
-    configure(dir.path(), "", "", "");
+    configure(dir.path(), "", "", &grant_rules());
     let norn = start_standalone(dir.path()).await;
     let [own, other, root] = TenantClient::all(&norn.address);
     for (client, text) in [(&own, "level 1\n"), (&other, "level 2\n")] {
@@ -26,9 +27,9 @@ async fn data_sources_are_answered_and_uploads_are_refused() {
         (Method::POST, "/api/v1/alerts", "", 200, "success"),
         (Method::POST, "/api/v1/alerts", upload, 400, "--alertmanager.config-file"),
         (Method::POST, "/api/v1/alerts", r#"[{"labels": {"alertname": "A"}}]"#, 400, "/api/v2/alerts"),
-        (Method::GET, "/prometheus/config/v1/rules", "", 400, "PrometheusRule"),
-        (Method::POST, "/prometheus/config/v1/rules/team", "name: group\n", 400, "PrometheusRule"),
-        (Method::DELETE, "/api/v1/rules/team/group", "", 400, "PrometheusRule"),
+        (Method::GET, "/prometheus/config/v1/rules", "", 400, "--web.enable-ruler-api"),
+        (Method::POST, "/prometheus/config/v1/rules/team", "name: group\n", 400, "--web.enable-ruler-api"),
+        (Method::DELETE, "/api/v1/rules/team/group", "", 400, "--web.enable-ruler-api"),
     ] {
         let request = root.http.request(method, format!("{}{path}", root.api.url())).body(body);
         let response = request.send().await.expect("an answer");
