@@ -225,6 +225,19 @@ def alertmanager_faults(values):
         yield f"has no token, or no rights for {sorted(missing)}"
 
 
+def receiver_secret_faults() -> Iterator[str]:
+    """Ingesters get the Secrets of the receivers that they send to, and no others."""
+    receivers = [
+        {"name": name, "url": "http://127.0.0.1:1", "from_storage": name == "stored", "bearer_token_file": f"/etc/norn/secrets/{name}/t"}
+        for name in ("stored", "queued")
+    ]
+    everything = objects(render({**BUCKET, "secrets": ["stored", "queued"], "prometheusConfig": {"remote_write": receivers}}))
+    containers = [own for one in everything if one["kind"] == "StatefulSet" for own in one["spec"]["template"]["spec"]["containers"]]
+    paths = [mount["mountPath"] for one in containers if one["name"] == "ingester" for mount in one["volumeMounts"]]
+    if [path for path in paths if path.startswith("/etc/norn/secrets/")] != ["/etc/norn/secrets/stored"]:
+        yield f"an ingester that sends from storage mounts {paths}"
+
+
 def retention_faults() -> Iterator[str]:
     """No values of 0.2.0 keep samples for less time than they did with its default of 15d."""
     cases = [("", "", None), ("7d", "", "7d"), ("90d", "7d", "90d"), ("", "2w23h", "15d"), ("", "15d", None), ("", "1y", None)]
@@ -284,6 +297,7 @@ def main():
         teams = {**values["with AlertmanagerConfigs"], "separateRoles": separate}
         found += [f"separateRoles={separate}: the Alertmanager {fault}" for fault in alertmanager_faults(teams)]
     found += clusters_port_faults()
+    found += receiver_secret_faults()
     found += retention_faults()
     found += retention_rule_faults()
     if not unittest.TextTestRunner().run(unittest.defaultTestLoader.loadTestsFromNames(SUITES)).wasSuccessful():

@@ -123,7 +123,7 @@ ruleFiles: {}
 rulerApi:
   # -- Take rule groups from mimirtool, Alloy and `norn rules`. Without `access`, whoever may query may change them: docs/ruler-api.md
   enabled: false
-# -- Secrets of this namespace, each mounted at /etc/norn/secrets/NAME in scrapers, rulers and queriers; those that access.issuers name, in all roles
+# -- Secrets of this namespace, each mounted at /etc/norn/secrets/NAME in scrapers, rulers and queriers; those that access.issuers name, in all roles; those of a remote_write with from_storage, in ingesters
 secrets: []
 
 # Which resources of prometheus-operator are read. As in its Prometheus resource: {} is all, null is none; no namespace selector

@@ -6,7 +6,7 @@
 //! 3. [`IngesterRole::start`] spawns the workers: `bootstrapper`, the control leader's duties, one host that starts the shards the
 //!    control state places here, and for each shard a proposer, a cutter and a snapshotter (`shard`); for each group the
 //!    reconciler of its members (`membership`), which `health` tells who should lead. `pushes` receives pushed samples. `limits` keeps new series out.
-//!    [`bucket`] guards the right to the bucket, and [`shipping`] copies the logs there.
+//!    [`bucket`] guards the right to the bucket, and [`shipping`] copies the logs there. `sending` sends stored samples to other systems.
 //! 4. Shutdown stops accepting, hands leadership over where another replica is there, and closes the log.
 //!
 //! Invariants: nothing is acknowledged before it is committed and applied; only the leader of a shard builds and publishes its
@@ -34,6 +34,7 @@ mod redundancy_watch;
 mod role;
 mod room_report;
 mod sample_times_service;
+mod sending;
 mod settings;
 mod shard;
 pub mod shipping;

@@ -22,6 +22,7 @@ use proto::raft::raft_server::RaftServer;
 use proto::relay::RelayService;
 use proto::store::recent_samples_server::RecentSamplesServer;
 use proto::store::store_server::StoreServer;
+use remote_write_client::DirectClient;
 use route_table::RouteTable;
 use service::ServiceContext;
 use session::ClusterSession;
@@ -49,6 +50,7 @@ use crate::reads::ReadAdmission;
 use crate::redundancy_watch::RedundancyWatch;
 use crate::room_report::RoomReporter;
 use crate::sample_times_service::SampleTimesService;
+use crate::sending::{ConfiguredReceivers, SendingMetrics};
 use crate::shard::builds::BlockBuilds;
 use crate::shard::delete_copies::DeleteCopier;
 use crate::shard::installs::SnapshotInstalls;
@@ -80,6 +82,7 @@ pub struct IngesterRole {
     limits: Arc<ArcSwap<SeriesLimits>>,
     /// The changeable settings from the current configuration.
     wanted: watch::Sender<Option<SettingsRequest>>,
+    receivers: ConfiguredReceivers,
     series_use: Arc<SeriesUse>,
     room: Arc<HeadsRoom>,
     store: Arc<StoreService>,
@@ -134,6 +137,7 @@ impl IngesterRole {
             store,
             limits: Arc::new(ArcSwap::from_pointee(config.limits.clone())),
             wanted: watch::Sender::new(None),
+            receivers: ConfiguredReceivers::default(),
             context: context.clone(),
             host: Arc::new(host),
             health: Arc::default(),
@@ -200,6 +204,11 @@ impl IngesterRole {
     /// Reloads the series limits; they apply once this node leads the control group.
     pub fn set_limits(&self, limits: SeriesLimits) {
         self.limits.store(Arc::new(limits));
+    }
+
+    /// Sets the receivers of remote write from storage. Until the first call, this node lets no shard forget a receiver.
+    pub fn set_receivers(&self, clients: Vec<DirectClient>) {
+        self.receivers.set(clients);
     }
 
     /// Reloads the labels that name HA pairs.
@@ -269,6 +278,9 @@ impl IngesterRole {
             builds: BlockBuilds::new(self.config.heads_bytes_max, Arc::clone(&self.config.memory)),
             installs: SnapshotInstalls::new(Arc::clone(&self.config.memory)),
             room: self.room.clone(),
+            receivers: self.receivers.clone(),
+            sending_metrics: SendingMetrics::new(self.context.metrics()),
+            sending_memory: storage::MemoryPool::within(u64::MAX, &self.config.memory),
             unreadable,
             unreadable_shards: BTreeMap::new(),
         };
@@ -328,12 +340,15 @@ impl IngesterRole {
     fn local_node(&self) -> LocalNode {
         let shards = self.shards.clone();
         let health = self.health.clone();
+        let receivers = self.receivers.clone();
         let data = self.data.lock();
         LocalNode {
             has_seen_cluster: data.has_seen_cluster(),
             disk_id: data.disk_id(),
             bootstrap_id: self.bootstrap_id,
-            shards: Box::new(move || shards.list().iter().map(|replica| shard_status(replica)).collect()),
+            shards: Box::new(move || {
+                shards.list().iter().map(|replica| shard_status(replica, &receivers)).collect()
+            }),
             health: Box::new(move || health.status()),
         }
     }
@@ -447,9 +462,14 @@ async fn open_host(
     }
 }
 
-fn shard_status(replica: &ShardReplica) -> GroupStatus {
+fn shard_status(replica: &ShardReplica, receivers: &ConfiguredReceivers) -> GroupStatus {
     let head = replica.head().stats();
-    GroupStatus { series: head.series, samples: head.samples, ..control::group_status(&replica.group) }
+    GroupStatus {
+        series: head.series,
+        samples: head.samples,
+        receivers: receivers.progress(replica),
+        ..control::group_status(&replica.group)
+    }
 }
 
 /// Returns the first voters of the control group, if this node is one of them.

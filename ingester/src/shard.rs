@@ -5,7 +5,8 @@
 //! [`late`], [`late_budget`] and [`late_cutter`] do the same for samples from before the last cut,
 //! [`snapshotter`] with [`frozen`] lets the log be shortened, [`splitter`] gives slots to a new shard, [`digests`] show whether replicas are
 //! equal, [`changes`] which results of queries still hold, [`host`] starts what the control state places here, [`catch_up`]
-//! reports when all of it is up to date, [`skipping`] gets past an entry at which apply panics.
+//! reports when all of it is up to date, [`skipping`] gets past an entry at which apply panics, [`positions`] and [`unsent`]
+//! say what receivers of remote write lack.
 
 pub(crate) mod builds;
 pub(crate) mod catch_up;
@@ -27,10 +28,12 @@ pub(crate) mod late_cutter;
 pub(crate) mod machine;
 pub(crate) mod outcomes;
 pub(crate) mod pace;
+pub(crate) mod positions;
 pub(crate) mod proposer;
 pub(crate) mod replica;
 pub(crate) mod skipping;
 pub(crate) mod snapshotter;
 pub(crate) mod splitter;
+pub(crate) mod unsent;
 
 pub(crate) use host::{HostedShards, ShardHost};

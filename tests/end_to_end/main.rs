@@ -80,6 +80,7 @@ mod rule_scope;
 mod rules;
 mod s3;
 mod same_alerts;
+mod sending;
 mod series_endings;
 mod series_limits;
 mod settings;

@@ -196,6 +196,7 @@ export interface Replica {
   leader?: number;
   lastLogIndex?: number;
   appliedIndex?: number;
+  receivers?: { name: string; behindSeconds: number; skipped?: [number, number] }[];
   series?: number;
   samples?: number;
 }

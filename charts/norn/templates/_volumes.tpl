@@ -85,10 +85,13 @@
 {{- if has .role (list "scraper" "ruler" "querier" "alertmanager" "standalone") }}
 {{- include "norn.secretMounts" (dict "root" .root) }}
 {{- else }}
-{{- /* Every role reads the access file, and with it the files of its issuers. */}}
-{{- $issuers := toJson (.root.Values.access).issuers }}
+{{- /* Every role reads the access file, and with it the files of its issuers. Ingesters also send to receivers with from_storage. */}}
+{{- $used := toJson (.root.Values.access).issuers }}
+{{- if eq .role "ingester" }}
+{{- range (.root.Values.prometheusConfig).remote_write }}{{ if .from_storage }}{{ $used = print $used (toJson .) }}{{ end }}{{ end }}
+{{- end }}
 {{- $names := list }}
-{{- range .root.Values.secrets }}{{ if contains (printf "secrets/%s/" .) $issuers }}{{ $names = append $names . }}{{ end }}{{ end }}
+{{- range .root.Values.secrets }}{{ if contains (printf "secrets/%s/" .) $used }}{{ $names = append $names . }}{{ end }}{{ end }}
 {{- include "norn.secretMounts" (dict "root" .root "names" $names) }}
 {{- end }}
 {{- end }}

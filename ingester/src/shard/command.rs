@@ -5,6 +5,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster::{ClusterLevel, FormatError, ShardLimits};
 use model::{ShardId, TimestampMs};
 
+use super::positions::PositionChange;
+
 /// The version of the encoding; the first byte of each entry.
 const FORMAT: u8 = 1;
 /// The version of an append whose batches are compressed.
@@ -33,6 +35,7 @@ const KIND_LATE_HEAD: u8 = 9;
 const KIND_STRICT_RULES: u8 = 10;
 const KIND_REMOVE_DELETED: u8 = 11;
 const KIND_REMOVE_METADATA: u8 = 12;
+const KIND_POSITION: u8 = 13;
 
 /// Version, kind and end of a drop; what it keeps may follow.
 const DROP_BYTES: usize = 10;
@@ -126,6 +129,8 @@ pub(crate) enum ShardCommand {
         /// Shard that receives the slots.
         to: ShardId,
     },
+    /// Changes the position of a receiver of remote write from storage.
+    Position { receiver: String, change: PositionChange },
     /// Limits the series that are added from here on.
     Limit {
         /// The leader's clock, ms.
@@ -204,6 +209,10 @@ impl ShardCommand {
                 put_kind_and_time(&mut out, KIND_HAND_OVER, from_ms.0);
                 out.put_u32_le(to.0);
             }
+            Self::Position { receiver, change } => {
+                put_kind_and_time(&mut out, KIND_POSITION, 0);
+                out.extend(serde_json::to_vec(&(receiver, change)).expect("texts and numbers are JSON"));
+            }
             Self::Limit { stamp_ms, limits } => {
                 put_kind_and_time(&mut out, KIND_LIMIT, stamp_ms.0);
                 out.extend_from_slice(&limits.encode());
@@ -266,6 +275,9 @@ impl ShardCommand {
         if bytes.get(1) == Some(&KIND_REMOVE_METADATA) {
             check(ClusterLevel::METADATA_EXPIRY, "a removal of metadata")?;
         }
+        if bytes.get(1) == Some(&KIND_POSITION) {
+            check(ClusterLevel::SEND_POSITIONS, "the position of a receiver")?;
+        }
         if bytes.get(1) == Some(&KIND_DROP) && bytes.len() > DROP_BYTES {
             check(ClusterLevel::KEPT_SAMPLES, "a drop that keeps samples")?;
         }
@@ -327,6 +339,10 @@ impl ShardCommand {
                 rest.is_empty().then_some(Self::RemoveMetadata { stamp_ms: time_ms, fingerprints })
             }
             KIND_DELETE => Some(Self::Delete { stamp_ms: time_ms, order: input }),
+            KIND_POSITION if time_ms == TimestampMs::ZERO => {
+                let (receiver, change) = serde_json::from_slice(&input).ok()?;
+                Some(Self::Position { receiver, change })
+            }
             KIND_LIMIT => {
                 let limits = ShardLimits::decode(&input).ok()?;
                 Some(Self::Limit { stamp_ms: time_ms, limits })

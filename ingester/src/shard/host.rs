@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use block::ObjectStoreReader;
 use cluster::{ClusterSettings, ControlState, GroupName, GroupPlacement};
 use consensus::{ApplyError, ConsensusError, GroupId, RaftGroup, RaftHost};
 use control::ControlFeed;
@@ -26,7 +27,7 @@ use super::installs::{InstallingMachine, SnapshotInstalls};
 use super::late_budget::LateBudget;
 use super::late_cutter::LateCutter;
 use super::machine::ShardMachine;
-use super::replica::ShardReplica;
+use super::replica::{BatchQueues, ShardReplica};
 use super::skipping::SkippingMachine;
 use super::splitter::ShardSplitter;
 use super::{proposer, snapshotter};
@@ -36,6 +37,8 @@ use crate::limits::limiter;
 use crate::limits::room::HeadsRoom;
 use crate::membership::GroupMembership;
 use crate::metrics::IngesterMetrics;
+use crate::sending::supervisor::ShardSending;
+use crate::sending::{ConfiguredReceivers, SendingMetrics};
 use crate::unreadable::UnreadableReplicas;
 use crate::{DataDir, shipping};
 use peers::PeerAddresses;
@@ -130,6 +133,9 @@ pub(crate) struct ShardHost {
     pub(crate) builds: BlockBuilds,
     pub(crate) installs: Arc<SnapshotInstalls>,
     pub(crate) room: Arc<HeadsRoom>,
+    pub(crate) receivers: ConfiguredReceivers,
+    pub(crate) sending_metrics: SendingMetrics,
+    pub(crate) sending_memory: Arc<storage::MemoryPool>,
     pub(crate) unreadable: UnreadableReplicas,
     /// Shards whose replica here did not start, since a newer release wrote it or apply panicked. Dropping a guard stops the reports about its
     /// shard.
@@ -280,9 +286,7 @@ impl ShardHost {
         };
         self.context.spawn(format!("members of shard {shard}"), membership.run(shutdown()));
         self.context.spawn(format!("leadership of shard {shard}"), log_leaders(replica.clone(), shutdown()));
-        let propose =
-            proposer::run(replica.clone(), self.addresses.clone(), self.feed.clone(), queues, shutdown());
-        self.context.spawn(format!("proposer of shard {shard}"), propose);
+        self.start_proposing(replica.clone(), queues, shutdown());
         self.context
             .spawn(format!("snapshotter of shard {shard}"), snapshotter::run(replica.clone(), shutdown()));
         let limit = limiter::run(replica.clone(), self.feed.clone(), shutdown());
@@ -298,9 +302,34 @@ impl ShardHost {
         };
         self.context.spawn(format!("splitter of shard {shard}"), splitter.run(shutdown()));
         if !self.bucket.config.is_read_only {
-            self.start_publishing(replica, settings, &over);
+            self.start_publishing(replica.clone(), settings, &over);
+            self.start_sending(replica, shutdown());
         }
         Ok(())
+    }
+
+    fn start_proposing(&self, replica: Arc<ShardReplica>, queues: BatchQueues, over: CancellationToken) {
+        let name = format!("proposer of shard {}", replica.shard);
+        let receivers = self.receivers.clone();
+        let propose =
+            proposer::run(replica, self.addresses.clone(), self.feed.clone(), receivers, queues, over);
+        self.context.spawn(name, propose);
+    }
+
+    fn start_sending(&self, replica: Arc<ShardReplica>, over: CancellationToken) {
+        let name = format!("senders of shard {}", replica.shard);
+        let sending = ShardSending {
+            replica,
+            shards: self.shards.clone(),
+            receivers: self.receivers.clone(),
+            context: self.context.clone(),
+            feed: self.feed.clone(),
+            session: self.session.clone(),
+            blocks: Arc::new(ObjectStoreReader::with_spool(self.objects.clone(), self.chunks_dir.clone())),
+            memory: self.sending_memory.clone(),
+            metrics: self.sending_metrics.clone(),
+        };
+        self.context.spawn(name, Arc::new(sending).run(over));
     }
 
     /// Spawns the workers of a replica that write to the bucket.

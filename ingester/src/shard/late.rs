@@ -141,4 +141,4 @@ pub(crate) fn range_of(head: &Head) -> Option<TimeRange> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

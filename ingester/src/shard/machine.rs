@@ -31,6 +31,7 @@ use super::deletes::{ShardDeletes, TakenDelete};
 use super::digests::HeadDigests;
 use super::handover::HandedOver;
 use super::late::LateHeads;
+use super::positions::{PositionChange, SendPositions};
 
 /// A window that was frozen and waits to become a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +71,7 @@ pub(crate) struct SharedState {
     pub(crate) handed_over: ArcSwap<HandedOver>,
     pub(crate) digests: HeadDigests,
     pub(crate) changes: ChangeLog,
+    pub(crate) positions: watch::Sender<SendPositions>,
 }
 
 /// Applies a shard's log.
@@ -109,6 +111,7 @@ impl ShardMachine {
             handed_over: ArcSwap::default(),
             digests: HeadDigests::new(&chunks_dir),
             changes: ChangeLog::default(),
+            positions: watch::Sender::default(),
         });
         let machine = Self {
             config,
@@ -143,6 +146,10 @@ impl ShardMachine {
             readable.map_err(|error| ApplyError(error.to_string()))?;
         }
         let head = self.shared.head.load();
+        let has_receivers = !self.shared.positions.borrow().0.is_empty();
+        if has_receivers {
+            head.begin_journal();
+        }
         let mut outcomes = Vec::with_capacity(batches.len());
         for batch in &batches {
             // The writer has missed a split. Nothing of its batch is stored, so it can divide all of it again.
@@ -155,6 +162,11 @@ impl ShardMachine {
             // Queriers check their cached results against these changes.
             self.shared.changes.appended(&head, stamp_ms, batch, &outcome);
             outcomes.push(outcome.encode());
+        }
+        if has_receivers {
+            let stored = head.end_journal();
+            let series = head.stats().series;
+            self.shared.positions.send_modify(|positions| positions.add_samples(stamp_ms, &stored, series));
         }
         Ok(encode_outcomes(&outcomes))
     }
@@ -191,6 +203,14 @@ impl ShardMachine {
         }
     }
 
+    /// Does nothing before the strict rules, without which no snapshot could record the positions.
+    fn change_position(&self, index: u64, receiver: String, change: PositionChange) -> Bytes {
+        if self.shared.head.load().is_strict() {
+            self.shared.positions.send_modify(|positions| positions.apply(index, receiver, change));
+        }
+        Bytes::new()
+    }
+
     /// Returns the main head, then the late ones.
     fn heads(&self) -> Vec<Arc<Head>> {
         let late = self.shared.late.borrow();
@@ -213,6 +233,14 @@ impl ShardMachine {
         }
         head.cut(end_ms);
         self.shared.sealed.send_replace(self.sealed);
+    }
+
+    fn apply_delete(&mut self, index: u64, order: &[u8]) -> Bytes {
+        let frozen_until_ms = self.sealed.map(|sealed| sealed.range.end);
+        let position = TakenDelete { index, frozen_until_ms };
+        let response = self.deletes.apply(&self.heads(), order, position);
+        self.shared.changes.deleted(order);
+        response
     }
 
     fn cut_late_head(&self, index: u64, stamp_ms: TimestampMs) {
@@ -315,13 +343,7 @@ impl StateMachine for ShardMachine {
                 self.shared.drops.send_modify(|drops| *drops += 1);
                 Bytes::new()
             }
-            ShardCommand::Delete { order, .. } => {
-                let frozen_until_ms = self.sealed.map(|sealed| sealed.range.end);
-                let position = TakenDelete { index, frozen_until_ms };
-                let response = self.deletes.apply(&self.heads(), &order, position);
-                self.shared.changes.deleted(&order);
-                response
-            }
+            ShardCommand::Delete { order, .. } => self.apply_delete(index, &order),
             ShardCommand::RemoveDeleted { .. } => {
                 self.shared.head.load().remove_deleted();
                 Bytes::new()
@@ -334,6 +356,7 @@ impl StateMachine for ShardMachine {
                 self.limit(limits);
                 Bytes::new()
             }
+            ShardCommand::Position { receiver, change } => self.change_position(index, receiver, change),
             ShardCommand::Digest { .. } => {
                 self.shared.digests.take(index, &self.heads());
                 Bytes::new()

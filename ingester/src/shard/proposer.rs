@@ -30,6 +30,7 @@ use tracing::{Span, info_span};
 use super::command::{BATCHES_MAX, ShardCommand};
 use super::pace::{AnsweredEntry, ENOUGH_BYTES, EntryPace, count_senders, hold_tick_batches};
 use super::replica::{BatchQueues, BatchSubmission, ShardReplica};
+use crate::sending::ConfiguredReceivers;
 use peers::PeerAddresses;
 
 /// How many bytes of batches one entry gathers at most (a single larger batch is an entry of its own).
@@ -44,6 +45,7 @@ pub(crate) async fn run(
     replica: Arc<ShardReplica>,
     addresses: Arc<PeerAddresses>,
     feed: Arc<ControlFeed>,
+    receivers: ConfiguredReceivers,
     queues: BatchQueues,
     shutdown: CancellationToken,
 ) -> Result<(), crate::IngesterError> {
@@ -52,7 +54,7 @@ pub(crate) async fn run(
         biased;
         () = shutdown.cancelled() => {}
         () = hold_tick_batches(queues.on_tick, replica.ready_queue.clone()) => {}
-        () = propose_entries(&replica, &addresses, &feed, queues.ready) => {}
+        () = propose_entries(&replica, &addresses, &feed, &receivers, queues.ready) => {}
     }
     Ok(())
 }
@@ -61,6 +63,7 @@ async fn propose_entries(
     replica: &Arc<ShardReplica>,
     addresses: &Arc<PeerAddresses>,
     feed: &Arc<ControlFeed>,
+    receivers: &ConfiguredReceivers,
     mut queue: mpsc::Receiver<BatchSubmission>,
 ) {
     let mut pace = EntryPace::default();
@@ -74,7 +77,7 @@ async fn propose_entries(
                 let submissions = gather_batches(first, &mut queue, &mut in_flight, &mut pace).await;
                 // Awaited here, not concurrently with other entries, so that batches keep their order when a new leader has to
                 // ask for the time.
-                let now_ms = prepare_entry(replica, feed).await;
+                let now_ms = prepare_entry(replica, feed, receivers).await;
                 let proposal = PendingProposal { replica: replica.clone(), feed: feed.clone(), submissions };
                 in_flight.push(Box::pin(proposal.commit(now_ms, addresses.clone())));
             }
@@ -82,8 +85,12 @@ async fn propose_entries(
     }
 }
 
-/// Brings the log's late window and rules in line with the control state, and returns the time for the next entry.
-async fn prepare_entry(replica: &ShardReplica, feed: &ControlFeed) -> Result<TimestampMs, ConsensusError> {
+/// Brings the log's late window, rules and receivers up to date, and returns the time for the next entry.
+async fn prepare_entry(
+    replica: &ShardReplica,
+    feed: &ControlFeed,
+    receivers: &ConfiguredReceivers,
+) -> Result<TimestampMs, ConsensusError> {
     let state = feed.state();
     let settings = state.settings.as_ref().filter(|_| state.level >= ClusterLevel::LATE_SAMPLES);
     if let Some(window_ms) = settings.map(|settings| settings.late_window_ms())
@@ -94,6 +101,9 @@ async fn prepare_entry(replica: &ShardReplica, feed: &ControlFeed) -> Result<Tim
     // After the late window: the snapshot format of the strict rules includes it.
     if settings.is_some() && state.level >= ClusterLevel::STRICT_APPENDS && !replica.head().is_strict() {
         replica.group.propose(ShardCommand::StrictRules.encode()).await?;
+    }
+    if state.level >= ClusterLevel::SEND_POSITIONS {
+        receivers.add_positions(replica).await?;
     }
     replica.group.now_ms().await
 }

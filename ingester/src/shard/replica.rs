@@ -19,6 +19,7 @@ use super::changes::ChangeLog;
 use super::digests::HeadDigests;
 use super::late::LateHeads;
 use super::machine::{SealedWindow, SharedState};
+use super::positions::SendPositions;
 
 /// How many bytes of batches may wait for one shard's log; above it, writers must retry later.
 pub(crate) const QUEUE_BYTES_MAX: usize = 32 << 20;
@@ -161,6 +162,11 @@ impl ShardReplica {
     /// Returns what the log has changed.
     pub(crate) fn changes(&self) -> &ChangeLog {
         &self.shared.changes
+    }
+
+    /// Returns the positions of receivers. Apply waits while they are borrowed.
+    pub(crate) fn positions(&self) -> &watch::Sender<SendPositions> {
+        &self.shared.positions
     }
 
     /// Queues a batch and returns where its outcome will arrive; waits only for room in the queue.

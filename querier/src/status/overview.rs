@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use api::{
     BlockStatus, BlocksPage, ClusterSource, ClusterStatus, Completeness, HaPairStatus, IngesterHealth,
-    JobStatus, MemberStatus, OtherCluster, QueryAdmission, RaftStatus, ReplicaStatus, SeriesLimits,
-    ShardStatus,
+    JobStatus, MemberStatus, OtherCluster, QueryAdmission, RaftStatus, ReceiverStatus, ReplicaStatus,
+    SeriesLimits, ShardStatus,
 };
 use async_trait::async_trait;
 use cluster::{BlockState, ClusterMember, ControlState, GroupPlacement, MemberRole};
@@ -16,7 +16,9 @@ use futures::future::join_all;
 use model::{NodeId, ShardId, TimestampMs};
 use proto::connect::Connector;
 use proto::control::control_client::ControlClient;
-use proto::control::{GroupStatus, MemberSoftware, NodeHealth, StatusRequest, StatusResponse};
+use proto::control::{
+    GroupStatus, MemberSoftware, NodeHealth, ReceiverProgress, StatusRequest, StatusResponse,
+};
 use session::ClusterSession;
 use storage::StorageError;
 
@@ -177,6 +179,17 @@ fn raft(group: GroupStatus) -> RaftStatus {
         series: group.series,
         samples: group.samples,
         reason: group.reason,
+        receivers: group.receivers.into_iter().map(to_receiver).collect(),
+    }
+}
+
+fn to_receiver(progress: ReceiverProgress) -> ReceiverStatus {
+    let behind_ms =
+        progress.waiting_since_ms.map_or(0, |since_ms| TimestampMs::now().0.saturating_sub(since_ms));
+    ReceiverStatus {
+        name: progress.name,
+        behind_seconds: behind_ms.max(0) as u64 / 1000,
+        skipped: progress.skipped_from_ms.map(TimestampMs).zip(progress.skipped_until_ms.map(TimestampMs)),
     }
 }
 

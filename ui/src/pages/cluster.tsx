@@ -64,6 +64,7 @@ export default function ClusterPage() {
             <Latencies members={told.members} />
             <Placement told={told} />
             <Shards told={told} />
+            <Receivers shards={told.shards} />
             <Groups told={told} />
           </>
         )}
@@ -317,6 +318,26 @@ function Shards({ told }: { told: Cluster }) {
         </div>
       )}
       {rows.length === 0 ? <Empty title={onlyBad ? 'All shards are sound' : 'No shard matches'} /> : <DataTable label="Shards" rows={rows} columns={columns} id={(shard) => String(shard.shard)} />}
+    </Card>
+  );
+}
+
+/** How far each shard has sent to the receivers of remote write from storage, by its most current replica. */
+function Receivers({ shards }: { shards: Shard[] }) {
+  const rows = shards.flatMap(({ shard, replicas }) => {
+    const [newest] = [...replicas].sort((a, b) => (b.appliedIndex ?? 0) - (a.appliedIndex ?? 0));
+    return (newest?.receivers ?? []).map((receiver) => ({ shard, ...receiver }));
+  });
+  if (rows.length === 0) return null;
+  const columns: Column<(typeof rows)[number]>[] = [
+    { title: 'Receiver', cell: (row) => <strong>{row.name}</strong>, sort: (row) => row.name },
+    { title: 'Shard', isNumber: true, cell: (row) => row.shard, sort: (row) => row.shard },
+    { title: 'Behind', isNumber: true, cell: (row) => seconds(row.behindSeconds), sort: (row) => row.behindSeconds },
+    { title: 'Skipped', cell: ({ skipped }) => (skipped ? <Pill tone="warn">{`${time(skipped[0])} to ${time(skipped[1])}`}</Pill> : 'nothing') },
+  ];
+  return (
+    <Card title="Remote write from storage">
+      <DataTable label="Remote write from storage" rows={rows} columns={columns} id={(row) => `${row.shard} ${row.name}`} />
     </Card>
   );
 }

@@ -40,6 +40,8 @@ pub struct RemoteWrite {
     pub name: String,
     /// URL of the remote-write endpoint.
     pub url: HttpUrl,
+    /// Whether ingesters send what they have stored, instead of scrapers and rulers from a queue.
+    pub is_from_storage: bool,
     /// Protocol version to send.
     pub message: RemoteWriteMessage,
     /// How long one request may take.
@@ -148,9 +150,21 @@ fn build(
     let metadata = raw.metadata_config.unwrap_or_default();
     metadata.report(&path.key("metadata_config"), errors);
     let name = raw.name.map(|name| name.value).filter(|name| !name.is_empty());
+    let is_from_storage = raw.from_storage.unwrap_or(false);
+    if is_from_storage && name.is_none() {
+        errors.add(
+            &path.key("from_storage"),
+            "the receiver needs a name, under which the shards keep its position",
+        );
+    }
+    if is_from_storage && raw.send_exemplars == Some(true) {
+        errors
+            .add(&path.key("send_exemplars"), "from_storage cannot send exemplars, because blocks have none");
+    }
     Some(RemoteWrite {
         name: name.unwrap_or_else(|| format!("{index}")),
         url: url?,
+        is_from_storage,
         message: message.unwrap_or_default(),
         timeout_ms: errors
             .duration(&path.key("remote_timeout"), raw.remote_timeout.as_ref())
@@ -163,7 +177,7 @@ fn build(
             errors,
         ),
         sends_exemplars: raw.send_exemplars.unwrap_or(false),
-        sends_histograms: raw.send_native_histograms.unwrap_or(false),
+        sends_histograms: raw.send_native_histograms.unwrap_or(is_from_storage),
         sends_metadata: metadata.send.unwrap_or(true),
         metadata_interval_ms: errors
             .duration(&path.key("metadata_config").key("send_interval"), metadata.send_interval.as_ref())

@@ -23,11 +23,12 @@ pub enum Alarm {
     DeletionsFailing,
     DiskAlmostFull,
     RedundancyLost,
+    RemoteWriteBehind,
 }
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::ControlGroupUnavailable,
         Self::RulesNotEvaluated,
         Self::RulesFailing,
@@ -40,6 +41,7 @@ impl Alarm {
         Self::DeletionsFailing,
         Self::DiskAlmostFull,
         Self::RedundancyLost,
+        Self::RemoteWriteBehind,
     ];
     /// How long a process must be without the control group before it raises [`Alarm::ControlGroupUnavailable`].
     pub const OUTAGE_ALARM_DELAY_MS: i64 = 120_000;
@@ -59,6 +61,7 @@ impl Alarm {
             Self::DeletionsFailing => "NornDeletionsFailing",
             Self::DiskAlmostFull => "NornDiskAlmostFull",
             Self::RedundancyLost => "NornRedundancyLost",
+            Self::RemoteWriteBehind => "NornRemoteWriteBehind",
         }
     }
 
@@ -66,6 +69,7 @@ impl Alarm {
         match self {
             Self::SamplesDropped
             | Self::ClusterUnreachable
+            | Self::RemoteWriteBehind
             | Self::BucketHeartbeatFailing
             | Self::DeletionsFailing => "warning",
             _ => "critical",
@@ -88,6 +92,7 @@ impl Alarm {
                 "The bucket cannot be written: no block can be published, and queries of older data may fail."
             }
             Self::DeletionsFailing => "Old blocks cannot be deleted, so the bucket keeps growing.",
+            Self::RemoteWriteBehind => "Stored samples do not reach a receiver of remote write.",
             Self::DiskAlmostFull => "The disk of an ingester is almost full.",
             Self::RedundancyLost => {
                 "An ingester is down, and the cluster would not survive the loss of another."

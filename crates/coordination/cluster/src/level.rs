@@ -124,6 +124,8 @@ impl ClusterLevel {
     pub const SKIPPED_WINDOWS: Self = Self(7);
     /// Since this level writers repeat metadata, and a shard's log removes what none repeats.
     pub const METADATA_EXPIRY: Self = Self(7);
+    /// Since this level a shard keeps the positions of the receivers of remote write from storage.
+    pub const SEND_POSITIONS: Self = Self(7);
     /// Since this level the alert state says up to which slot the recording rules of a group are stored.
     pub const RECORDING_PROGRESS: Self = Self(6);
     /// Since this level rules with many alerts leave a part of the alert state to the others.

@@ -355,6 +355,7 @@ pub fn group_status(raft: &RaftGroup) -> GroupStatus {
         state: state_name(&status.state).to_owned(),
         series: 0,
         samples: 0,
+        receivers: Vec::new(),
     }
 }
 

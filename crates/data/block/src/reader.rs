@@ -9,6 +9,7 @@
 
 mod open_block;
 mod page_reader;
+mod rows;
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use model::{BlockRange, Samples, SeriesRef, TimestampMs};
 
 use crate::head::APPLY_SLICE_SAMPLES;
 use crate::state::AnySample;
-use crate::{ChunkSchedule, Head, HeadConfig, HeadError};
+use crate::{ChunkSchedule, Head, HeadConfig, HeadError, StoredSample};
 
 /// A sample that waits for [`Head::hand_off`].
 #[derive(Debug)]
@@ -50,6 +50,9 @@ impl Head {
     /// them to that batch's outcome. Deterministic.
     pub fn hand_off(&self, late: &Self, outcome: &mut BatchOutcome) {
         let mut samples = std::mem::take(&mut self.state.write().handoff).into_iter();
+        if self.state.read().journal.is_some() {
+            late.begin_journal();
+        }
         while samples.len() > 0 {
             // No reader holds both locks, so their order does not matter.
             let main = self.state.read();
@@ -58,6 +61,10 @@ impl Head {
             for sample in samples.by_ref().take(APPLY_SLICE_SAMPLES) {
                 late.take_over(&main, sample, outcome);
             }
+        }
+        let stored = late.end_journal();
+        if let Some(journal) = &mut self.state.write().journal {
+            journal.extend(stored.into_iter().map(|sample| StoredSample { is_out_of_order: true, ..sample }));
         }
     }
 

@@ -15,7 +15,7 @@
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
 //! Read in this order: `state`, `state::append` (the rules) with `strict`, `deltas` and `recent_deltas`, `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `census`, `exemplars`, `slots`, `index` with `postings` and
-//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `series_list`, `sample_times`, `window`, `handoff`, `batch_metrics`, `matched`, `freeze`, `snapshot`.
+//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `series_list`, `sample_times`, `window`, `handoff`, `journal`, `batch_metrics`, `matched`, `freeze`, `snapshot`.
 
 mod bases;
 mod batch_metrics;
@@ -32,6 +32,7 @@ mod freeze;
 mod handoff;
 mod head;
 mod index;
+mod journal;
 mod label_table;
 mod late;
 mod limits;
@@ -65,6 +66,7 @@ pub use error::HeadError;
 pub use exemplars::ExemplarStats;
 pub use freeze::HeadFreeze;
 pub use head::{Head, HeadConfig, HeadMemory, HeadStats};
+pub use journal::StoredSample;
 pub use limits::HeadLimits;
 pub use makeup::SeriesBreakdown;
 pub use matched::DeletedRanges;

@@ -20,6 +20,7 @@ use crate::exemplars::ExemplarStore;
 use crate::freeze::FreezeState;
 use crate::handoff::HandoffSample;
 use crate::index::HeadIndex;
+use crate::journal::StoredSample;
 use crate::limits::{FULL_METADATA_BYTES_MAX, HeadLimits, SeriesRefusals};
 use crate::metadata::MetadataTable;
 use crate::schedule::ChunkSchedule;
@@ -43,6 +44,8 @@ pub(crate) struct HeadState {
     pub(crate) recent_deltas: Arc<RecentDeltas>,
     /// Samples of the batch being applied that belong in the late head.
     pub(crate) handoff: Vec<HandoffSample>,
+    /// The samples that the current apply has stored, if its caller asked for them.
+    pub(crate) journal: Option<Vec<StoredSample>>,
     pub(crate) slots: SeriesSlots,
     pub(crate) index: HeadIndex,
     /// Shared with freezes, as the deleted ranges are: copied when it changes during a freeze.
@@ -86,6 +89,7 @@ impl HeadState {
             is_strict: false,
             recent_deltas: Arc::new(RecentDeltas::new(TimestampMs::MIN)),
             handoff: Vec::new(),
+            journal: None,
             slots: SeriesSlots::default(),
             index: HeadIndex::default(),
             metadata: Arc::default(),

@@ -20,8 +20,16 @@ pub(super) fn request(
     families: &MetadataByFamily,
 ) -> Vec<u8> {
     match message {
-        RemoteWriteMessage::V1 => first(items),
+        RemoteWriteMessage::V1 => first(items.chunks(1)),
         RemoteWriteMessage::V2 => second(items, families),
+    }
+}
+
+/// Writes a request without metadata, in which adjacent samples of a series share their labels in both versions.
+pub(super) fn series_request(message: RemoteWriteMessage, items: &[RemoteItem]) -> Vec<u8> {
+    match message {
+        RemoteWriteMessage::V1 => first(groups(items).into_iter()),
+        RemoteWriteMessage::V2 => second(items, &MetadataByFamily::new()),
     }
 }
 
@@ -113,31 +121,33 @@ fn bytes(out: &mut Vec<u8>, number: u64, value: &[u8]) {
     push_bytes(out, value);
 }
 
-fn first(items: &[RemoteItem]) -> Vec<u8> {
+fn first<'a>(groups: impl Iterator<Item = &'a [RemoteItem]>) -> Vec<u8> {
     let mut out = Vec::new();
     let mut series = Vec::new();
     let mut part = Vec::new();
-    for item in items {
+    for group in groups {
         series.clear();
-        labels(&mut series, &item.labels);
-        part.clear();
-        let number = match &item.what {
-            RemoteValue::Sample { time_ms, value: SampleValue::Float(value), .. } => {
-                sample(&mut part, *time_ms, *value);
-                2
-            }
-            RemoteValue::Sample { time_ms, value: SampleValue::Histogram(histogram), .. } => {
-                part = histogram_to_prometheus(time_ms.0, histogram).encode_to_vec();
-                4
-            }
-            RemoteValue::Exemplar(exemplar) => {
-                labels(&mut part, &exemplar.labels);
-                double(&mut part, 2, exemplar.value);
-                varint(&mut part, 3, exemplar.time_ms.0 as u64);
-                3
-            }
-        };
-        bytes(&mut series, number, &part);
+        labels(&mut series, &group[0].labels);
+        for item in group {
+            part.clear();
+            let number = match &item.what {
+                RemoteValue::Sample { time_ms, value: SampleValue::Float(value), .. } => {
+                    sample(&mut part, *time_ms, *value);
+                    2
+                }
+                RemoteValue::Sample { time_ms, value: SampleValue::Histogram(histogram), .. } => {
+                    part = histogram_to_prometheus(time_ms.0, histogram).encode_to_vec();
+                    4
+                }
+                RemoteValue::Exemplar(exemplar) => {
+                    labels(&mut part, &exemplar.labels);
+                    double(&mut part, 2, exemplar.value);
+                    varint(&mut part, 3, exemplar.time_ms.0 as u64);
+                    3
+                }
+            };
+            bytes(&mut series, number, &part);
+        }
         bytes(&mut out, 1, &series);
     }
     out

@@ -84,9 +84,7 @@ impl RemoteEndpoint {
         if let Some(known) = self.series.lock().labels.get(&labels) {
             return Some((known.clone()?, 0));
         }
-        let mut builder = external.attach(&labels).to_builder();
-        let verdict = relabel(&mut builder, &self.config.relabel);
-        let sent = (verdict == Relabeled::Keep).then(|| builder.build()).filter(|labels| !labels.is_empty());
+        let sent = relabel_series(&self.config, &labels, external);
         let new_bytes = sent.as_ref().map_or(0, LabelSet::unshared_bytes);
         let mut series = self.series.lock();
         if series.labels.len() >= SERIES_MAX {
@@ -137,4 +135,19 @@ impl RemoteEndpoint {
         self.metrics.count_failed(sent - stored);
         stored
     }
+}
+
+/// Adds the external labels to a series and applies a receiver's rules; `None` when they drop it.
+pub(super) fn relabel_series(
+    config: &RemoteWrite,
+    labels: &LabelSet,
+    external: &ExternalLabels,
+) -> Option<LabelSet> {
+    let mut labels = external.attach(labels);
+    if !config.relabel.is_empty() {
+        let mut builder = labels.to_builder();
+        let verdict = relabel(&mut builder, &config.relabel);
+        labels = (verdict == Relabeled::Keep).then(|| builder.build())?;
+    }
+    Some(labels).filter(|labels| !labels.is_empty())
 }

@@ -11,7 +11,10 @@
 //!
 //! Queue settings and metrics are Prometheus's, but memory limits the queue. A `reload` keeps it, and a restart loses it.
 //! See `docs/design/ingestion.md#the-remote-write-queue`.
+//!
+//! Receivers with `from_storage` get no queue: ingesters send to them through a [`DirectClient`].
 
+mod direct;
 mod encode;
 mod endpoint;
 mod forward;
@@ -31,6 +34,7 @@ use selection::ExternalLabels;
 use service::ServiceContext;
 use tokio_util::sync::CancellationToken;
 
+pub use direct::{DeliveryOutcome, DirectClient};
 use endpoint::RemoteEndpoint;
 pub use forward::ForwardingAppender;
 pub use lanes::{RemoteItem, RemoteValue};
@@ -86,6 +90,8 @@ impl RemoteReceivers {
     /// # Errors
     /// When the configuration of a receiver is invalid. Then nothing changes.
     pub fn set(&self, context: &ServiceContext, configs: &[RemoteWrite]) -> Result<(), RemoteWriteError> {
+        let configs: Vec<RemoteWrite> =
+            configs.iter().filter(|config| !config.is_from_storage).cloned().collect();
         let mut running = self.running.write();
         if running.is_empty() && configs.is_empty() {
             return Ok(());
@@ -93,7 +99,7 @@ impl RemoteReceivers {
         let metrics = self.metrics.get_or_init(|| RemoteMetrics::new(context.metrics()));
         let old: Vec<RemoteWrite> =
             running.iter().map(|one| one.receiver.endpoint().config.clone()).collect();
-        let predecessors = reload::predecessors(&old, configs);
+        let predecessors = reload::predecessors(&old, &configs);
         let mut endpoints = Vec::new();
         for (config, predecessor) in configs.iter().zip(&predecessors) {
             endpoints.push(match predecessor.filter(|index| old[*index] == *config) {

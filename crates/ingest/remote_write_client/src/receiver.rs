@@ -13,7 +13,7 @@ use service::Backoff;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use crate::encode::{self, MetadataByFamily};
 use crate::endpoint::RemoteEndpoint;
@@ -198,7 +198,8 @@ impl RemoteReceiver {
         let endpoint = self.endpoint();
         let metadata = std::mem::take(&mut *self.metadata.lock());
         if !metadata.is_empty() {
-            requests.spawn(send_metadata(Arc::clone(&endpoint), metadata));
+            let endpoint = Arc::clone(&endpoint);
+            requests.spawn(async move { endpoint.sender.send_metadata(&metadata).await });
         }
         let mut queue = self.queue.lock();
         while requests.len() < endpoint.config.queue.shards_max {
@@ -259,21 +260,5 @@ impl RemoteReceiver {
             }
         }
         self.queue.lock().done(&batch);
-    }
-}
-
-/// Sends metadata once: it will be sent again anyway.
-async fn send_metadata(endpoint: Arc<RemoteEndpoint>, metadata: Vec<MetricMetadata>) {
-    for part in metadata.chunks(endpoint.config.queue.samples_per_send_max) {
-        let bytes = encode::metadata(part);
-        match endpoint.sender.send(RemoteWriteMessage::V1, &bytes).await {
-            SendResult::Stored(_) => {}
-            SendResult::Refused(reason, _)
-            | SendResult::Later(reason, _)
-            | SendResult::UnknownMessage(reason) => {
-                debug!(remote = endpoint.config.name, error = reason, "metadata not sent");
-                return;
-            }
-        }
     }
 }

@@ -47,6 +47,7 @@ mod tests {
                 url: HttpUrl::parse(&format!("http://{}/", host.trim_end_matches('!'))).expect("a URL"),
                 message: RemoteWriteMessage::V1,
                 timeout_ms: 1,
+                is_from_storage: false,
                 headers: Default::default(),
                 relabel: Vec::from_iter(host.ends_with('!').then(config::RelabelRule::default)),
                 sends_exemplars: false,

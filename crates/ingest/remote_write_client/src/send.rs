@@ -12,11 +12,13 @@ use http::header::{
     CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT,
 };
 use http::{Method, StatusCode};
-use http_client::{HttpClientError, HttpClientSettings, HttpPool, HttpRequestHead};
+use http_client::{HttpClientError, HttpClientSettings, HttpPool, HttpRequestHead, StreamDialer};
 use jiff::Timestamp;
+use model::MetricMetadata;
 use service::chain;
+use tracing::debug;
 
-use crate::RemoteWriteError;
+use crate::{RemoteWriteError, encode};
 
 /// The longest pause that a receiver may ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
@@ -61,6 +63,10 @@ struct WriteResponse {
 
 impl RemoteSender {
     pub(super) fn new(config: RemoteWrite) -> Result<Self, RemoteWriteError> {
+        Self::dialing(config, StreamDialer::default())
+    }
+
+    pub(super) fn dialing(config: RemoteWrite, dialer: StreamDialer) -> Result<Self, RemoteWriteError> {
         let to_error = |reason: String| RemoteWriteError { url: config.url.to_string(), reason };
         let mut headers = HeaderMap::new();
         for (name, value) in &config.headers {
@@ -69,7 +75,7 @@ impl RemoteSender {
         }
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("snappy"));
         headers.insert(USER_AGENT, HeaderValue::from_static(concat!("Norn/", env!("CARGO_PKG_VERSION"))));
-        Ok(Self { pool: HttpPool::new(HttpClientSettings::new(&config.http)), config, headers })
+        Ok(Self { pool: HttpPool::new(HttpClientSettings::dialing(&config.http, dialer)), config, headers })
     }
 
     /// Sends `bytes`, which are a `message`, once.
@@ -80,10 +86,27 @@ impl RemoteSender {
         };
         let timeout = Duration::from_millis(self.config.timeout_ms);
         match tokio::time::timeout(timeout, self.ask(message, body)).await {
+            Ok(Ok(response)) if self.config.is_from_storage => judge_for_storage(message, response),
             Ok(Ok(response)) => judge(message, response, self.config.queue.retries_429),
             // Even a missing secret file may come back, so retry.
             Ok(Err(error)) => SendResult::Later(chain(&error), None),
             Err(_) => SendResult::Later("context deadline exceeded".to_owned(), None),
+        }
+    }
+
+    /// Sends metadata once: it will be sent again anyway.
+    pub(super) async fn send_metadata(&self, metadata: &[MetricMetadata]) {
+        for part in metadata.chunks(self.config.queue.samples_per_send_max) {
+            let bytes = encode::metadata(part);
+            match self.send(RemoteWriteMessage::V1, &bytes).await {
+                SendResult::Stored(_) => {}
+                SendResult::Refused(reason, _)
+                | SendResult::Later(reason, _)
+                | SendResult::UnknownMessage(reason) => {
+                    debug!(remote = self.config.name, error = reason, "metadata not sent");
+                    return;
+                }
+            }
         }
     }
 
@@ -157,6 +180,18 @@ fn judge(message: RemoteWriteMessage, response: WriteResponse, retries_429: bool
     }
 }
 
+/// Stored samples can wait until a password, a route or a limit is corrected, so only a verdict on the samples themselves is final.
+fn judge_for_storage(message: RemoteWriteMessage, response: WriteResponse) -> SendResult {
+    let is_about_samples = matches!(
+        response.status,
+        StatusCode::BAD_REQUEST | StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY
+    );
+    match judge(message, response, true) {
+        SendResult::Refused(reason, _) if !is_about_samples => SendResult::Later(reason, None),
+        result => result,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -196,6 +231,18 @@ mod tests {
             let status = StatusCode::from_u16(status).expect("a status");
             let response = WriteResponse { status, after: None, written, text: "x".to_owned() };
             assert_eq!(judge(message, response, false), expected, "{message:?} {status} {written:?}");
+        }
+    }
+
+    #[test]
+    fn stored_samples_wait_unless_they_are_refused_themselves() {
+        for (status, waits) in
+            [(400, false), (409, false), (401, true), (404, true), (429, true), (500, true)]
+        {
+            let status = StatusCode::from_u16(status).expect("a status");
+            let response = WriteResponse { status, after: None, written: None, text: String::new() };
+            let result = judge_for_storage(RemoteWriteMessage::V1, response);
+            assert_eq!(matches!(result, SendResult::Later(..)), waits, "{status}");
         }
     }
 

@@ -30,6 +30,7 @@ pub(crate) fn check(config: &Config) -> anyhow::Result<()> {
         ("rule_files", !config.rule_files.is_empty()),
         ("alerting", config.alerting != AlertingConfig::default()),
         ("remote_read", !config.remote_read.is_empty()),
+        ("remote_write.from_storage", config.remote_write.iter().any(|remote| remote.is_from_storage)),
         ("norn.objstore", config.norn.objstore.is_some()),
         ("norn.alertmanager", config.norn.alertmanager_file.is_some()),
         ("norn.global.listen_address", config.norn.global.listen_address.is_some()),

@@ -287,6 +287,11 @@ impl ConfigReloader {
         if let Some(Err(error)) = self.roles.remotes.as_ref().map(set) {
             return self.failed(anyhow!(error).context("remote_write"));
         }
+        if let Some(ingester) = &self.roles.ingester
+            && let Err(error) = roles::ingester::set_receivers(ingester, &config.remote_write)
+        {
+            return self.failed(anyhow!(error).context("remote_write"));
+        }
         if let Some(scraper) = &self.roles.scraper {
             scraper.reload(config.scrape_configs.clone(), config.global.clone());
         }

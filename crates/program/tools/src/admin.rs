@@ -45,6 +45,7 @@ pub(crate) fn run(flags: &AdminFlags) -> Result<(), FatalError> {
             AdminCommand::Shards => admin.show(out, tables::shards).await,
             AdminCommand::Leaders => admin.show(out, tables::leaders).await,
             AdminCommand::Lag => admin.show(out, tables::lag).await,
+            AdminCommand::Receivers => admin.show(out, tables::receivers).await,
             AdminCommand::HaPairs => tables::ha_pairs(&querier::ha_pairs(&admin.contact.state().await?))
                 .print(out, flags.cluster.output),
             AdminCommand::Transfer(flags) => admin.transfer(flags, out).await,

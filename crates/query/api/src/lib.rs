@@ -69,10 +69,10 @@ pub use sources::{
     ClusterSource, ClusterStatus, Completeness, DeleteStatus, DisplayedConfig, DroppedTarget, GroupCluster,
     GroupScope, HaPairStatus, IngesterHealth, JobStatus, LimitedValue, MemberStatus, MissingResults,
     OmittedAlerts, OtherCluster, ProcessStatus, QueryLimits, QueryObserver, QueryReport, QueryRequest,
-    RaftStatus, ReadCluster, ReadScope, RelabelRule, RelabelStep, ReplicaStatus, RetentionStatus, Rule,
-    RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, Steps, TargetFilter,
-    TargetMetadata, Targets, TargetsMetadata, TargetsSource, UnappliedSetting, UsageSource, ViewSource,
-    own_rules, own_targets,
+    RaftStatus, ReadCluster, ReadScope, ReceiverStatus, RelabelRule, RelabelStep, ReplicaStatus,
+    RetentionStatus, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits, ShardStatus, Steps,
+    TargetFilter, TargetMetadata, Targets, TargetsMetadata, TargetsSource, UnappliedSetting, UsageSource,
+    ViewSource, own_rules, own_targets,
 };
 
 /// The warning that says that a `limit` cut a result; ports that cut results use the same text.

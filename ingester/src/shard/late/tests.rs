@@ -18,15 +18,15 @@ use crate::shard::outcomes::decode_outcomes;
 
 const NOW_MS: TimestampMs = TimestampMs(10_000);
 
-struct TestShard {
-    machine: ShardMachine,
-    shared: Arc<SharedState>,
+pub(crate) struct TestShard {
+    pub(crate) machine: ShardMachine,
+    pub(crate) shared: Arc<SharedState>,
     index: u64,
     _dir: TempDir,
 }
 
 impl TestShard {
-    fn empty(level: ClusterLevel) -> Self {
+    pub(crate) fn empty(level: ClusterLevel) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let config =
             HeadConfig { out_of_order_window_ms: 250, future_ms_max: 600, series_max: 9, exemplars_max: 0 };
@@ -36,7 +36,7 @@ impl TestShard {
     }
 
     /// Returns a shard with a sample at [`NOW_MS`] that has published everything before 9000.
-    fn new(window_ms: Option<i64>) -> Self {
+    pub(crate) fn new(window_ms: Option<i64>) -> Self {
         let mut shard = Self::empty(ClusterLevel::NEWEST);
         if let Some(window_ms) = window_ms {
             shard.apply(&ShardCommand::LateWindow { window_ms });
@@ -46,12 +46,12 @@ impl TestShard {
         shard
     }
 
-    fn apply(&mut self, command: &ShardCommand) -> Bytes {
+    pub(crate) fn apply(&mut self, command: &ShardCommand) -> Bytes {
         self.index += 1;
         self.machine.apply(self.index, &command.encode()).expect("of this release")
     }
 
-    fn append(&mut self, name: &str, times_ms: &[i64]) -> BatchOutcome {
+    pub(crate) fn append(&mut self, name: &str, times_ms: &[i64]) -> BatchOutcome {
         let mut builder = BatchBuilder::new();
         let series = builder.declare(&LabelSet::from_pairs([("__name__", name)]));
         times_ms.iter().for_each(|time_ms| builder.push_declared(series, TimestampMs(*time_ms), 1.0));

@@ -12,6 +12,7 @@ use model::{BlockRange, TimestampMs};
 use super::{SealedWindow, ShardMachine};
 use crate::shard::frozen::{FrozenHeads, HeadImage};
 use crate::shard::late::LateHeads;
+use crate::shard::positions::SendPositions;
 
 /// The version of the snapshot's own header.
 pub(super) const SNAPSHOT_FORMAT: u8 = 4;
@@ -21,6 +22,8 @@ const SNAPSHOT_FORMAT_LIMITS: u8 = 5;
 pub(super) const SNAPSHOT_FORMAT_LATE: u8 = 6;
 /// The version of a snapshot that also has the state of the strict rules.
 const SNAPSHOT_FORMAT_STRICT: u8 = 7;
+/// The version of a snapshot that also has the positions of receivers.
+const SNAPSHOT_FORMAT_POSITIONS: u8 = 8;
 /// The longest limits that a snapshot may hold; longer ones are damaged.
 const LIMITS_BYTES_MAX: u32 = 16 << 20;
 
@@ -30,7 +33,9 @@ impl ShardMachine {
         let limits = self.shared.limits.load();
         let late = self.shared.late.borrow().clone();
         let strict = self.shared.head.load().strict_state();
+        let positions = self.shared.positions.borrow();
         let format = match late.window_ms {
+            Some(_) if !positions.0.is_empty() => SNAPSHOT_FORMAT_POSITIONS,
             Some(_) if strict.is_some() => SNAPSHOT_FORMAT_STRICT,
             Some(_) => SNAPSHOT_FORMAT_LATE,
             None if **limits != ShardLimits::default() => SNAPSHOT_FORMAT_LIMITS,
@@ -54,6 +59,9 @@ impl ShardMachine {
         if let Some(recent_deltas) = strict {
             recent_deltas.write(&mut between)?;
         }
+        if format >= SNAPSHOT_FORMAT_POSITIONS {
+            positions.write(&mut between)?;
+        }
         if format >= SNAPSHOT_FORMAT_LATE {
             late.write(&mut between)?;
         }
@@ -69,7 +77,10 @@ impl ShardMachine {
     ) -> io::Result<()> {
         let mut header = [0; 34];
         input.read_exact(&mut header)?;
-        let is_strict = header[0] == SNAPSHOT_FORMAT_STRICT && self.level >= ClusterLevel::STRICT_APPENDS;
+        let has_positions =
+            header[0] == SNAPSHOT_FORMAT_POSITIONS && self.level >= ClusterLevel::SEND_POSITIONS;
+        let is_strict = has_positions
+            || (header[0] == SNAPSHOT_FORMAT_STRICT && self.level >= ClusterLevel::STRICT_APPENDS);
         let has_late =
             is_strict || (header[0] == SNAPSHOT_FORMAT_LATE && self.level >= ClusterLevel::LATE_SAMPLES);
         let has_limits =
@@ -103,6 +114,7 @@ impl ShardMachine {
         if is_strict {
             head.restore_strict_state(RecentDeltas::read(input)?);
         }
+        let positions = if has_positions { SendPositions::read(input)? } else { SendPositions::default() };
         let late = has_late.then(|| LateHeads::read(input, |input| read_head(HeadConfig::LATE, input)));
         let late = late.transpose()?.unwrap_or_default();
         if let Some(window_ms) = late.window_ms {
@@ -110,6 +122,8 @@ impl ShardMachine {
         }
         self.shared.head.store(head);
         self.shared.late.send_replace(late);
+        // After the heads, so that a sender never looks for the samples of a new round in an old head.
+        self.shared.positions.send_if_modified(|known| std::mem::replace(known, positions) != *known);
         self.shared.changes.replaced();
         self.limit(limits);
         self.sealed = (header[1] == 1).then_some(sealed);

@@ -16,6 +16,7 @@ section! {
             headers: BTreeMap<String, SecretText>,
             write_relabel_configs: Vec<Option<Relabel>>,
             send_exemplars: bool,
+            from_storage: bool,
             send_native_histograms: bool,
             queue_config: Queue,
             metadata_config: Metadata,

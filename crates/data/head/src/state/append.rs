@@ -9,6 +9,7 @@ use crate::HeadConfig;
 use crate::chunk_log::ChunkStore;
 use crate::ended::has_ended;
 use crate::handoff::HandoffSample;
+use crate::journal::StoredSample;
 use crate::limits::{HeadLimits, SeriesRefusals};
 use crate::schedule::FirstChunk;
 use crate::series::MemSeries;
@@ -282,6 +283,9 @@ impl HeadState {
             }
         }
         self.chunk_bytes = self.chunk_bytes + series.size_bytes() - before;
+        if let Some(journal) = &mut self.journal {
+            journal.push(StoredSample { series_hash: series.hash, time_ms, is_out_of_order: is_late });
+        }
         self.samples += 1;
         self.newest_ms = self.newest_ms.max(time_ms);
         self.oldest_ms = self.oldest_ms.min(time_ms);

@@ -9,7 +9,9 @@ use cluster::{ClusterSettings, MemberRole, SeriesLimits};
 use config::ValueSources;
 use config::discovery::KubernetesServer;
 use discovery::kubernetes::OwnSet;
+use http_client::StreamDialer;
 use proto::guard::KeylessCalls;
+use remote_write_client::{DirectClient, RemoteWriteError};
 use session::SessionConfig;
 use tonic::service::Routes;
 use tracing::{info, warn};
@@ -77,6 +79,11 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let ingester = IngesterRole::build(config, identity, data, builder.context, session, writer).await;
     let ingester = Arc::new(ingester.map_err(|error| FatalError::from_error("ingester", &error))?);
     ingester.want_settings(GivenSettings::from_settings(settings).request(&settings.config));
+    // A file with an error was read without `remote_write`, which must not count as the removal of its receivers.
+    if settings.ignored_error.is_none() {
+        set_receivers(&ingester, &settings.config.remote_write)
+            .map_err(|error| FatalError::usage(format!("remote_write: {error}")))?;
+    }
     serve_otlp(builder, ingester.otlp_routes()).await?;
     Ok(BuiltRole {
         http: ingester.http_routes(),
@@ -85,6 +92,15 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         role: Box::new(ingester.clone()),
         ingester: Some(ingester),
     })
+}
+
+/// Gives an ingester the receivers that have `from_storage`.
+pub(crate) fn set_receivers(
+    ingester: &IngesterRole,
+    configs: &[config::RemoteWrite],
+) -> Result<(), RemoteWriteError> {
+    DirectClient::for_storage(configs, &StreamDialer::default())
+        .map(|clients| ingester.set_receivers(clients))
 }
 
 fn configure_pushes(builder: &RoleBuilder<'_>) -> PushConfig {

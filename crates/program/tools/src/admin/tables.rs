@@ -237,6 +237,27 @@ pub(super) fn lag(status: &ClusterStatus) -> AdminTable {
     AdminTable { heading: &["GROUP", "NODE", "STATE", "LOG", "APPLIED", "BEHIND"], rows }
 }
 
+pub(super) fn receivers(status: &ClusterStatus) -> AdminTable {
+    let mut rows = Vec::new();
+    for shard in &status.shards {
+        let answers = shard.replicas.iter().filter_map(|replica| replica.raft.as_ref());
+        let Some(newest) = answers.max_by_key(|raft| raft.applied_index) else {
+            rows.push(vec![shard.shard.to_string(), "no answer".to_owned()]);
+            continue;
+        };
+        for receiver in &newest.receivers {
+            let skipped = receiver.skipped.map(|(from, until)| format!("{} to {}", time(from), time(until)));
+            rows.push(vec![
+                shard.shard.to_string(),
+                receiver.name.clone(),
+                model::time::format_duration_ms(receiver.behind_seconds * 1000),
+                skipped.unwrap_or_else(|| "nothing".to_owned()),
+            ]);
+        }
+    }
+    AdminTable { heading: &["SHARD", "RECEIVER", "BEHIND", "SKIPPED"], rows }
+}
+
 #[cfg(test)]
 mod tests {
     use api::RaftStatus;

@@ -47,6 +47,8 @@ pub(crate) enum AdminCommand {
     Leaders,
     /// List the replication lag of each replica
     Lag,
+    /// List how far each shard has sent to each receiver of remote write from storage
+    Receivers,
     /// List HA pairs with their elected replica, election time and last contact
     HaPairs,
     /// Transfer a shard's leadership to an ingester and make it the preferred leader

@@ -74,6 +74,22 @@ pub struct RaftStatus {
     /// Why it has stopped; empty while it runs.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// The receivers to which its shard sends from storage.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub receivers: Vec<ReceiverStatus>,
+}
+
+/// How far a shard has sent its samples to a receiver of remote write.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReceiverStatus {
+    /// The receiver's name in the configuration.
+    pub name: String,
+    /// Everything that was stored longer ago than this is sent.
+    pub behind_seconds: u64,
+    /// The times between which samples were skipped or refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<(TimestampMs, TimestampMs)>,
 }
 
 /// A replica of a Raft group.

@@ -1,0 +1,55 @@
+//! Reads chosen rows of a raw block a few at a time, for callers that cannot hold all their samples.
+
+use std::sync::Arc;
+
+use model::{IntervalAggregate, LabelSet, TimeRange};
+
+use super::open_block::fetches;
+use super::{BlockReader, BlockSeries, by_row};
+use crate::blocking::on_blocking_thread;
+use crate::error::BlockError;
+use crate::layout::ColumnContent;
+
+impl BlockReader {
+    /// Returns the rows of the wanted series that reach into a range, ascending. CPU-bound: it looks at all series.
+    ///
+    /// # Errors
+    /// Kind `Corrupt` when the index is damaged.
+    pub fn find_rows(
+        &self,
+        range: TimeRange,
+        is_wanted: &dyn Fn(&LabelSet) -> bool,
+    ) -> Result<Vec<u32>, BlockError> {
+        let mut labels_of = self.block.row_labels();
+        let mut rows = Vec::new();
+        for row in self.block.rows_of_any(&[], &range)? {
+            if is_wanted(&labels_of(row)?) {
+                rows.push(row);
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Returns the series of some rows, with their chunks that overlap a range. Cancel-safe.
+    ///
+    /// # Errors
+    /// Kind `Corrupt` with column and rows; the errors of [`crate::RangeReader::read`].
+    pub async fn read_rows(&self, rows: &[u32], range: TimeRange) -> Result<Vec<BlockSeries>, BlockError> {
+        let rows: roaring::RoaringBitmap = rows.iter().copied().collect();
+        let mut parts = Vec::new();
+        for fetch in fetches(self.block.pages.pages_of(&rows, ColumnContent::for_resolution(0), &range)) {
+            parts.push(self.pages.fetch(fetch, range).await?);
+        }
+        let block = Arc::clone(&self.block);
+        on_blocking_thread(&self.block.meta.chunks_object.key, move || {
+            let mut labels_of = block.row_labels();
+            let mut series = Vec::new();
+            for (row, columns) in by_row(parts) {
+                let chunks = block.chunks_of(row, columns, IntervalAggregate::default())?;
+                series.push(BlockSeries { labels: labels_of(row)?, chunks });
+            }
+            Ok(series)
+        })
+        .await
+    }
+}

@@ -1,0 +1,225 @@
+//! Sends the rounds of one shard to one receiver, and commits its position after each slice.
+//!
+//! A replica that has applied the beginning of a round has all its samples, in its heads or in blocks. So a sender needs no
+//! lease: one whose replica was deposed can only cause repeats.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use block::BlockError;
+use consensus::ConsensusError;
+use head::HeadError;
+use model::{ShardId, TimeRange, TimestampMs};
+use parking_lot::Mutex;
+use remote_write_client::DirectClient;
+use service::Backoff;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::metrics::ReceiverLabel;
+use super::propose_change;
+use super::slice::RoundSlice;
+use super::supervisor::ShardSending;
+use crate::IngesterError;
+use crate::shard::positions::{PositionChange, SendPosition, SendRound};
+
+/// The shortest time between rounds, since each costs two log entries and a look at all series.
+const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(200);
+/// The longest pause before a slice is read again.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// Why a round has stopped. It continues at its committed position.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SendingError {
+    #[error("cannot commit the position")]
+    Commit(#[from] ConsensusError),
+    #[error("cannot read a head")]
+    ReadHead(#[from] HeadError),
+    #[error("cannot read a block")]
+    ReadBlock(#[from] BlockError),
+    #[error("cannot decode a chunk")]
+    Decode(#[from] chunk::ChunkError),
+    #[error("cannot read a delete")]
+    ReadDelete(#[from] cluster::InvalidDelete),
+    #[error("no memory to open a block")]
+    Reserve(#[from] storage::MemoryError),
+    #[error("reading was interrupted")]
+    Interrupted(#[from] tokio::task::JoinError),
+    #[error("late samples have moved to blocks that this ingester does not know yet")]
+    OldCatalogue,
+    #[error("shard {0} must first send the earlier samples of these series")]
+    ParentBehind(ShardId),
+    #[error("{response}")]
+    Deliver { response: String },
+}
+
+/// Samples that the receiver will not get.
+pub(super) struct SkippedSpan {
+    pub(super) times: TimeRange,
+    pub(super) reason: String,
+}
+
+/// The sender of one shard and one receiver.
+pub(super) struct ReceiverSender {
+    pub(super) shard: Arc<ShardSending>,
+    pub(super) client: Arc<DirectClient>,
+    pub(super) label: ReceiverLabel,
+    /// What has failed last, unless a slice was sent since.
+    failure: Mutex<Option<String>>,
+}
+
+impl ReceiverSender {
+    pub(super) fn new(shard: Arc<ShardSending>, client: Arc<DirectClient>) -> Self {
+        let label = ReceiverLabel { remote_name: client.config().name.clone() };
+        shard.metrics.add_receiver(&label);
+        Self { shard, client, label, failure: Mutex::default() }
+    }
+
+    /// Runs until it is stopped.
+    pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), IngesterError> {
+        stop.run_until_cancelled(futures::future::join(self.send_rounds(), self.repeat_metadata())).await;
+        Ok(())
+    }
+
+    /// Returns `sample_age_limit`, if it is set.
+    pub(super) fn age_max_ms(&self) -> Option<u64> {
+        Some(self.client.config().queue.age_max_ms).filter(|age_ms| *age_ms > 0)
+    }
+
+    pub(super) fn last_failure(&self) -> Option<String> {
+        self.failure.lock().clone()
+    }
+
+    /// Remembers a failure for the alarm, and logs it unless it is the same as the last.
+    pub(super) fn note_failure(&self, error: &str) {
+        if self.failure.lock().replace(error.to_owned()).as_deref() != Some(error) {
+            warn!(shard = %self.shard.replica.shard, remote = self.label.remote_name, error, "cannot send stored samples; retrying");
+        }
+    }
+
+    fn read_position<T>(&self, read: impl FnOnce(&SendPosition) -> Option<T>) -> Option<T> {
+        self.shard.replica.positions().borrow().0.get(&self.label.remote_name).and_then(read)
+    }
+
+    async fn repeat_metadata(&self) {
+        let config = self.client.config();
+        if !config.sends_metadata {
+            return;
+        }
+        loop {
+            let mut metadata = self.shard.replica.head().metadata(None);
+            batch::owners::unmark_metadata(&mut metadata);
+            self.client.send_metadata(&metadata).await;
+            sleep(Duration::from_millis(config.metadata_interval_ms)).await;
+        }
+    }
+
+    async fn send_rounds(&self) {
+        let interval =
+            Duration::from_millis(self.client.config().queue.batch_deadline_ms).max(ROUND_INTERVAL_MIN);
+        let mut backoff = Backoff::new(ROUND_INTERVAL_MIN, RETRY_PAUSE_MAX);
+        loop {
+            let began = Instant::now();
+            if let Err(error) = self.send_round().await {
+                self.note_failure(&service::chain(&error));
+                sleep(backoff.next_pause()).await;
+            } else {
+                backoff.reset();
+                sleep_until(began + interval).await;
+            }
+        }
+    }
+
+    /// Finishes the round that is under way, or else one with the samples that wait.
+    async fn send_round(&self) -> Result<(), SendingError> {
+        let replica = &self.shard.replica;
+        let remote = &self.label.remote_name;
+        let Some(since_ms) = self.read_position(SendPosition::waiting_since_ms) else { return Ok(()) };
+        if self.read_position(|position| Some(position.has_advanced)) == Some(false) {
+            self.check_parents(since_ms).await?;
+        }
+        if self.read_position(|position| position.round.clone()).is_none() {
+            propose_change(replica, remote, PositionChange::Begin).await?;
+        }
+        while let Some(round) = self.read_position(|position| position.round.clone()) {
+            let (next_ms, skipped) = self.send_next_slice(&round).await?;
+            if let Some(SkippedSpan { times, reason }) = &skipped {
+                self.shard.metrics.skipped_spans.get_or_create(&self.label).inc();
+                warn!(shard = %replica.shard, remote, from_ms = times.start.0, until_ms = times.end.0, reason, "stored samples skipped in remote write");
+            }
+            let skipped = skipped.map(|span| (span.times.start, span.times.end));
+            propose_change(replica, remote, PositionChange::Advance { round: round.index, next_ms, skipped })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the shards which had this one's series before have sent all that they stored before a time, so that those series arrive in order.
+    async fn check_parents(&self, since_ms: TimestampMs) -> Result<(), SendingError> {
+        let state = self.shard.feed.state();
+        let mut shard = self.shard.replica.shard;
+        while let Some(origin) = state.shard_map.origins.get(&shard) {
+            shard = origin.parent;
+            let statuses = self.shard.ask_replicas(shard).await;
+            let leaders = statuses.iter().flatten().filter(|status| status.state == "leader");
+            let leader = leaders.max_by_key(|status| status.term).ok_or(SendingError::ParentBehind(shard))?;
+            let progress = leader.receivers.iter().find(|progress| progress.name == self.label.remote_name);
+            if progress
+                .and_then(|progress| progress.waiting_since_ms)
+                .is_some_and(|parent_ms| parent_ms <= since_ms.0)
+            {
+                return Err(SendingError::ParentBehind(shard));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends or skips the oldest samples of a round. Returns where the round continues, if it does, and what was skipped.
+    async fn send_next_slice(
+        &self,
+        round: &SendRound,
+    ) -> Result<(Option<TimestampMs>, Option<SkippedSpan>), SendingError> {
+        let Some(rest) = find_extent(round, TimestampMs::MAX).await? else { return Ok((None, None)) };
+        let shard = self.shard.replica.shard;
+        let state = self.shard.feed.state();
+        let young_from_ms = self
+            .age_max_ms()
+            .map_or(TimestampMs::MIN, |age_ms| TimestampMs::now().saturating_sub(age_ms as i64));
+        let (first_ms, reason) = std::cmp::max(
+            (state.catalogue.retired_until_ms(shard), "retention has removed them"),
+            (young_from_ms, "they are older than sample_age_limit"),
+        );
+        // The age limit moves on while an entry is committed, so skipping alone might never get ahead of it.
+        let mut skipped = None;
+        if rest.start < first_ms {
+            let times = find_extent(round, first_ms.saturating_sub(1)).await?;
+            skipped = times.map(|times| SkippedSpan { times, reason: reason.to_owned() });
+        }
+        if rest.end < first_ms {
+            return Ok((None, skipped));
+        }
+        let rest = TimeRange::new(rest.start.max(first_ms), rest.end);
+        let slice = RoundSlice::first_of(rest, Arc::clone(&round.spans), state, self);
+        slice.send().await?;
+        if self.failure.lock().take().is_some() {
+            info!(%shard, remote = self.label.remote_name, "sending stored samples again");
+        }
+        let next_ms = (slice.range.end < rest.end).then(|| slice.range.end + 1);
+        Ok((next_ms, skipped.into_iter().chain(slice.refused.into_inner()).reduce(SkippedSpan::join)))
+    }
+}
+
+impl SkippedSpan {
+    /// Returns a span that covers both, with this one's reason.
+    pub(super) fn join(self, other: Self) -> Self {
+        Self { times: crate::shard::unsent::cover(self.times, other.times), ..self }
+    }
+}
+
+/// Returns the first and last time of what is left of a round up to a time.
+async fn find_extent(round: &SendRound, end_ms: TimestampMs) -> Result<Option<TimeRange>, SendingError> {
+    let spans = Arc::clone(&round.spans);
+    let range = TimeRange::new(round.next_ms, end_ms);
+    Ok(service::blocking(move || spans.extent_within(range)).await?)
+}

@@ -1,0 +1,185 @@
+//! Runs the senders of a shard while this replica leads it, reports how far behind they are, and removes the positions of former receivers.
+//!
+//! A position is removed when every replica of the shard says that its configuration lacks the receiver. The leader's word is
+//! not enough: during a rollout it may have the older file.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use alerts::Alarm;
+use block::RangeReader;
+use cluster::ClusterLevel;
+use control::ControlFeed;
+use futures::future::join_all;
+use model::time::format_duration_ms;
+use model::{NodeId, ShardId, TimestampMs};
+use proto::control::{GroupStatus, ReceiverProgress};
+use service::ServiceContext;
+use session::ClusterSession;
+use storage::MemoryPool;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::{debug, info};
+
+use super::metrics::PositionLabel;
+use super::sender::ReceiverSender;
+use super::{ConfiguredReceivers, SendingMetrics, propose_change};
+use crate::IngesterError;
+use crate::peer_status::replicas_at;
+use crate::shard::HostedShards;
+use crate::shard::positions::PositionChange;
+use crate::shard::replica::ShardReplica;
+
+/// How often leadership, configuration and positions are compared.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A receiver this far behind raises the alarm: later than a restart takes, and well before the hour that most receivers accept.
+const BEHIND_MS_MAX: u64 = 600_000;
+
+/// What the senders of one replica share.
+pub(crate) struct ShardSending {
+    pub(crate) replica: Arc<ShardReplica>,
+    pub(crate) shards: Arc<HostedShards>,
+    pub(crate) receivers: ConfiguredReceivers,
+    pub(crate) context: ServiceContext,
+    pub(crate) feed: Arc<ControlFeed>,
+    pub(crate) session: Arc<ClusterSession>,
+    pub(crate) blocks: Arc<dyn RangeReader>,
+    pub(crate) memory: Arc<MemoryPool>,
+    pub(crate) metrics: SendingMetrics,
+}
+
+/// By the receiver's name. Dropping a guard stops its sender.
+type RunningSenders = BTreeMap<String, (Arc<ReceiverSender>, DropGuard)>;
+
+impl ShardSending {
+    /// Runs until shutdown.
+    pub(crate) async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), IngesterError> {
+        let mut shown = Vec::new();
+        shutdown.run_until_cancelled(self.supervise(&mut shown)).await;
+        self.show_progress(&[], &mut shown);
+        Ok(())
+    }
+
+    async fn supervise(self: &Arc<Self>, shown: &mut Vec<PositionLabel>) {
+        self.wait_for_receiver().await;
+        let mut alarm = self.session.alarm_check(Alarm::RemoteWriteBehind, Duration::ZERO);
+        let mut senders = RunningSenders::new();
+        loop {
+            self.replica.group.ticks().next(CHECK_INTERVAL).await;
+            if !self.replica.group.is_leader() || self.shards.refusal().is_some() {
+                senders.clear();
+                self.show_progress(&[], shown);
+                alarm.report(None);
+                continue;
+            }
+            self.update_senders(&mut senders);
+            let progress = self.receivers.progress(&self.replica);
+            self.show_progress(&progress, shown);
+            alarm.report(self.find_problem(&progress, &senders));
+            for removed in progress.iter().filter(|progress| progress.is_removed) {
+                self.remove_if_agreed(removed).await;
+            }
+        }
+    }
+
+    /// Waits without a timer, so that a cluster without receivers does no work here.
+    async fn wait_for_receiver(&self) {
+        let mut configured = self.receivers.0.subscribe();
+        let mut positions = self.replica.positions().subscribe();
+        tokio::select! {
+            biased;
+            _ = configured.wait_for(|clients| clients.as_ref().is_some_and(|clients| !clients.is_empty())) => {}
+            _ = positions.wait_for(|positions| !positions.0.is_empty()) => {}
+        }
+    }
+
+    fn update_senders(self: &Arc<Self>, senders: &mut RunningSenders) {
+        let clients = self.receivers.clients();
+        senders.retain(|name, (sender, _)| {
+            clients.get(name).is_some_and(|client| Arc::ptr_eq(client, &sender.client))
+        });
+        for (name, client) in clients {
+            senders.entry(name).or_insert_with(|| {
+                let sender = Arc::new(ReceiverSender::new(Arc::clone(self), client));
+                let stop = CancellationToken::new();
+                self.context.spawn("remote write from storage", Arc::clone(&sender).run(stop.clone()));
+                (sender, stop.drop_guard())
+            });
+        }
+    }
+
+    /// Sets the gauges of these receivers, and removes the others that were shown.
+    fn show_progress(&self, all: &[ReceiverProgress], shown: &mut Vec<PositionLabel>) {
+        let before = std::mem::take(shown);
+        for progress in all {
+            let label = PositionLabel { remote_name: progress.name.clone(), shard: self.replica.shard.0 };
+            self.metrics.behind_seconds.get_or_create(&label).set((behind_ms(progress) / 1000) as i64);
+            shown.push(label);
+        }
+        for label in before.iter().filter(|label| !shown.contains(label)) {
+            self.metrics.behind_seconds.remove(label);
+        }
+    }
+
+    fn find_problem(&self, all: &[ReceiverProgress], senders: &RunningSenders) -> Option<String> {
+        let needed = ClusterLevel::SEND_POSITIONS;
+        if !senders.is_empty() && self.feed.state().level < needed {
+            return Some(format!(
+                "from_storage needs cluster level {needed}, and what is stored before is never sent"
+            ));
+        }
+        let mut problems = Vec::new();
+        for progress in all {
+            let sender = senders.get(&progress.name).map(|(sender, _)| sender);
+            let age_max_ms = sender.and_then(|sender| sender.age_max_ms()).unwrap_or(u64::MAX);
+            if behind_ms(progress) < BEHIND_MS_MAX.min(age_max_ms / 2) {
+                continue;
+            }
+            let reason = match sender {
+                Some(sender) => {
+                    sender.last_failure().unwrap_or_else(|| "the backlog is being sent".to_owned())
+                }
+                None => "this ingester's configuration lacks it, or has an error".to_owned(),
+            };
+            let behind = format_duration_ms(behind_ms(progress) / 1000 * 1000);
+            problems.push(format!(
+                "receiver {} is {behind} behind shard {}: {reason}",
+                progress.name, self.replica.shard
+            ));
+        }
+        (!problems.is_empty()).then(|| problems.join("; "))
+    }
+
+    async fn remove_if_agreed(&self, progress: &ReceiverProgress) {
+        let shard = self.replica.shard;
+        let remote = &progress.name;
+        let agrees = |status: &GroupStatus| {
+            status.receivers.iter().any(|other| other.name == *remote && other.is_removed)
+        };
+        if !self.ask_replicas(shard).await.iter().all(|status| status.as_ref().is_some_and(agrees)) {
+            return;
+        }
+        match propose_change(&self.replica, remote, PositionChange::Remove).await {
+            Ok(()) => info!(%shard, remote, unsent_since_ms = progress.waiting_since_ms, "receiver removed"),
+            Err(error) => debug!(%shard, remote, %error, "cannot remove the receiver; retrying"),
+        }
+    }
+
+    /// Returns the status of each replica of a shard; `None` for one that does not answer.
+    pub(super) async fn ask_replicas(&self, shard: ShardId) -> Vec<Option<GroupStatus>> {
+        let nodes =
+            self.feed.state().shard_map.shards.get(&shard).map(|placement| placement.replicas.clone());
+        join_all(nodes.unwrap_or_default().into_iter().map(|node| self.ask_replica(shard, node))).await
+    }
+
+    async fn ask_replica(&self, shard: ShardId, node: NodeId) -> Option<GroupStatus> {
+        let address = self.feed.state().members.get(&node)?.grpc_address.clone();
+        replicas_at(&self.session, &address).await?.into_iter().find(|status| status.group == shard.0)
+    }
+}
+
+fn behind_ms(progress: &ReceiverProgress) -> u64 {
+    progress
+        .waiting_since_ms
+        .map_or(0, |since_ms| TimestampMs::now().0.saturating_sub(since_ms).max(0) as u64)
+}

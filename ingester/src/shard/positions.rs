@@ -1,0 +1,175 @@
+//! What a shard still has to send to each receiver of remote write from storage. Part of its replicated state.
+//!
+//! 1. Apply adds every sample that it stores to the *waiting* spans of each receiver.
+//! 2. [`PositionChange::Begin`] makes those a *round*, which gets no further samples.
+//! 3. [`PositionChange::Advance`] moves through the round in order of sample time, and ends it.
+//!
+//! So a stored sample is always waiting, ahead in a round, or answered by the receiver, unless its span is noted as skipped.
+//! The bytes are specified in `docs/formats/shard-log.md`.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+
+use head::StoredSample;
+use model::{TimeRange, TimestampMs};
+use serde::{Deserialize, Serialize};
+
+use super::unsent::{UnsentSpans, cover, read_numbers, write_numbers};
+
+/// How many series a table of spans may have beyond those of the head: some leave the head before they are sent.
+const SPARE_SERIES: usize = 10_000;
+
+/// The content of a log entry about one receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(crate) enum PositionChange {
+    /// The receiver gets what is stored from here on.
+    Add,
+    /// Forgets the receiver, and what it lacks.
+    Remove,
+    /// Begins a round with the waiting samples, unless one is under way.
+    Begin,
+    /// A part of a round is done.
+    Advance {
+        /// The round's [`SendRound::index`], so that a repeated entry cannot end a later one.
+        round: u64,
+        /// The time at which it continues; `None` ends it.
+        next_ms: Option<TimestampMs>,
+        /// The first and last time of the samples of this part that the receiver did not get.
+        skipped: Option<(TimestampMs, TimestampMs)>,
+    },
+}
+
+/// Samples that are being sent. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SendRound {
+    /// The log index at which it began.
+    pub(crate) index: u64,
+    /// Its samples before this time are done.
+    pub(crate) next_ms: TimestampMs,
+    pub(crate) spans: Arc<UnsentSpans>,
+}
+
+/// The position of one receiver.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct SendPosition {
+    pub(crate) round: Option<SendRound>,
+    waiting: Option<UnsentSpans>,
+    /// Covers all samples that were ever skipped or refused.
+    pub(crate) skipped: Option<TimeRange>,
+    /// Whether a part of any round is done.
+    pub(crate) has_advanced: bool,
+}
+
+/// The positions of all receivers, by name.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct SendPositions(pub(crate) BTreeMap<String, SendPosition>);
+
+impl SendPosition {
+    /// Returns a time of the leader's clock before which everything that was stored is done; `None` if nothing waits.
+    pub(crate) fn waiting_since_ms(&self) -> Option<TimestampMs> {
+        let oldest = self.round.as_ref().map(|round| &*round.spans).or(self.waiting.as_ref());
+        oldest.map(|spans| spans.since_ms)
+    }
+
+    fn begin_round(&mut self, index: u64) {
+        if self.round.is_none() {
+            let spans = self.waiting.take().map(Arc::new);
+            self.round = spans.map(|spans| SendRound { index, next_ms: TimestampMs::MIN, spans });
+        }
+    }
+
+    fn advance(&mut self, index: u64, next_ms: Option<TimestampMs>, skipped: Option<TimeRange>) {
+        let Some(round) = self.round.take_if(|round| round.index == index) else { return };
+        self.round = next_ms.map(|next_ms| SendRound { next_ms: next_ms.max(round.next_ms), ..round });
+        self.skipped = self.skipped.into_iter().chain(skipped).reduce(cover);
+        self.has_advanced = true;
+    }
+
+    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        let flags = [self.has_advanced, self.skipped.is_some(), self.round.is_some(), self.waiting.is_some()];
+        out.write_all(&flags.map(u8::from))?;
+        if let Some(skipped) = self.skipped {
+            write_numbers(out, [skipped.start.0, skipped.end.0])?;
+        }
+        if let Some(round) = &self.round {
+            write_numbers(out, [round.index as i64, round.next_ms.0])?;
+            round.spans.write(out)?;
+        }
+        self.waiting.iter().try_for_each(|waiting| waiting.write(out))
+    }
+
+    fn read(input: &mut dyn Read) -> io::Result<Self> {
+        let mut flags = [0; 4];
+        input.read_exact(&mut flags)?;
+        if flags.iter().any(|flag| *flag > 1) {
+            return Err(io::Error::other("a receiver's position in a shard snapshot is malformed"));
+        }
+        let [has_advanced, has_skipped, has_round, has_waiting] = flags.map(|flag| flag == 1);
+        let mut position = Self { has_advanced, ..Self::default() };
+        if has_skipped {
+            let [start_ms, end_ms] = read_numbers(input)?;
+            position.skipped = Some(TimeRange::from_ms(start_ms, end_ms));
+        }
+        if has_round {
+            let [index, next_ms] = read_numbers(input)?;
+            let spans = Arc::new(UnsentSpans::read(input)?);
+            position.round = Some(SendRound { index: index as u64, next_ms: TimestampMs(next_ms), spans });
+        }
+        position.waiting = has_waiting.then(|| UnsentSpans::read(input)).transpose()?;
+        Ok(position)
+    }
+}
+
+impl SendPositions {
+    /// Applies the entry at a log index.
+    pub(crate) fn apply(&mut self, index: u64, receiver: String, change: PositionChange) {
+        match (change, self.0.get_mut(&receiver)) {
+            (PositionChange::Add, None) => drop(self.0.insert(receiver, SendPosition::default())),
+            (PositionChange::Add, Some(_)) | (_, None) => {}
+            (PositionChange::Remove, Some(_)) => drop(self.0.remove(&receiver)),
+            (PositionChange::Begin, Some(position)) => position.begin_round(index),
+            (PositionChange::Advance { round, next_ms, skipped }, Some(position)) => {
+                position.advance(round, next_ms, skipped.map(|(start, end)| TimeRange::new(start, end)));
+            }
+        }
+    }
+
+    /// Notes samples that were just stored in a head with this many series.
+    pub(crate) fn add_samples(&mut self, stamp_ms: TimestampMs, samples: &[StoredSample], head_series: u64) {
+        if samples.is_empty() {
+            return;
+        }
+        for position in self.0.values_mut() {
+            let waiting = position.waiting.get_or_insert_with(|| UnsentSpans::new(stamp_ms));
+            waiting.add(samples, head_series as usize + SPARE_SERIES);
+        }
+    }
+
+    /// Writes them for a snapshot.
+    pub(crate) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        write_numbers(out, [self.0.len() as i64])?;
+        for (name, position) in &self.0 {
+            write_numbers(out, [name.len() as i64])?;
+            out.write_all(name.as_bytes())?;
+            position.write(out)?;
+        }
+        Ok(())
+    }
+
+    /// Reads what [`Self::write`] wrote.
+    pub(crate) fn read(input: &mut dyn Read) -> io::Result<Self> {
+        let mut positions = BTreeMap::new();
+        let [count] = read_numbers(input)?;
+        for _ in 0..count as u64 {
+            let [length] = read_numbers(input)?;
+            let name = io::read_to_string((&mut *input).take(length as u64))?;
+            positions.insert(name, SendPosition::read(input)?);
+        }
+        Ok(Self(positions))
+    }
+}
+
+#[cfg(test)]
+mod tests;

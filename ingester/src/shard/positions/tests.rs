@@ -1,0 +1,131 @@
+//! The positions of receivers, through the state machine of a shard.
+
+use cluster::ClusterLevel;
+use consensus::StateMachine;
+use model::LabelSet;
+
+use super::*;
+use crate::shard::command::ShardCommand;
+use crate::shard::late::tests::TestShard;
+use crate::shard::machine::tests::{NoFiles, SnapshotStream};
+
+fn command(change: PositionChange) -> ShardCommand {
+    ShardCommand::Position { receiver: "far".to_owned(), change }
+}
+
+/// Returns a shard with a receiver. Its last cut is at 9000, and the series `live` had a sample at 10,000 before.
+fn start_shard() -> TestShard {
+    let mut shard = TestShard::new(Some(5000));
+    shard.apply(&ShardCommand::StrictRules);
+    shard.apply(&command(PositionChange::Add));
+    shard
+}
+
+fn begin_round(shard: &mut TestShard) -> Option<SendRound> {
+    shard.apply(&command(PositionChange::Begin));
+    shard.shared.positions.borrow().0["far"].round.clone()
+}
+
+fn list_spans(round: &SendRound, name: &str) -> Vec<(i64, i64)> {
+    let hash = LabelSet::from_pairs([("__name__", name)]).stable_hash();
+    round.spans.of_series(hash, TimeRange::ALL).map(|span| (span.start.0, span.end.0)).collect()
+}
+
+fn take_snapshot(shard: &mut TestShard) -> Vec<u8> {
+    let stream = SnapshotStream::default();
+    let mut frozen = shard.machine.freeze(Box::new(stream.clone())).expect("memory takes it");
+    while frozen.step().expect("memory takes it") {}
+    stream.0.lock().clone()
+}
+
+#[test]
+fn a_round_has_what_was_stored_before_it_began() {
+    let mut shard = start_shard();
+    shard.append("live", &[10_000, 1, 99_999]);
+    assert_eq!(begin_round(&mut shard), None, "duplicates and refused samples are not sent");
+    shard.append("live", &[10_100, 10_200, 9500, 8000]);
+    shard.append("slow", &[9100]);
+    let first = begin_round(&mut shard).expect("samples wait");
+    assert_eq!(list_spans(&first, "live"), [(10_100, 10_200), (8000, 9500)]);
+    assert_eq!(list_spans(&first, "slow"), [(9100, 9100)]);
+
+    shard.append("live", &[10_300]);
+    shard.apply(&command(PositionChange::Add));
+    assert_eq!(begin_round(&mut shard).as_ref(), Some(&first), "a new leader continues the round");
+    let end = command(PositionChange::Advance { round: first.index, next_ms: None, skipped: None });
+    shard.apply(&end);
+    let second = begin_round(&mut shard).expect("a sample waits");
+    assert_eq!(list_spans(&second, "live"), [(10_300, 10_300)]);
+    assert_eq!(list_spans(&second, "slow"), []);
+    shard.apply(&end);
+    assert_eq!(begin_round(&mut shard), Some(second), "a repeated entry ends no other round");
+}
+
+#[test]
+fn only_a_shard_with_a_receiver_writes_the_new_snapshot() {
+    let mut shard = start_shard();
+    shard.append("live", &[10_100, 8000]);
+    let round = begin_round(&mut shard).expect("samples wait").index;
+    let skipped = Some((TimestampMs(8000), TimestampMs(8000)));
+    shard.apply(&command(PositionChange::Advance { round, next_ms: Some(TimestampMs(9000)), skipped }));
+    shard.append("live", &[10_200]);
+    let written = take_snapshot(&mut shard);
+    let refused = TestShard::empty(ClusterLevel(6)).machine.restore(&mut written.as_slice(), &NoFiles);
+    assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 8")));
+    let mut restored = TestShard::empty(ClusterLevel::NEWEST);
+    restored.machine.restore(&mut written.as_slice(), &NoFiles).expect("as written");
+    assert_eq!(*restored.shared.positions.borrow(), *shard.shared.positions.borrow());
+    shard.apply(&command(PositionChange::Remove));
+    assert_eq!(take_snapshot(&mut shard)[0], 7);
+}
+
+#[test]
+fn series_beyond_the_limit_take_no_memory_and_are_still_sent() {
+    let sample = |number| StoredSample {
+        series_hash: number as u64,
+        time_ms: TimestampMs(number),
+        is_out_of_order: false,
+    };
+    let mut spans = UnsentSpans::new(TimestampMs::ZERO);
+    spans.add(&(0..1000).map(sample).collect::<Vec<_>>(), 2);
+    for number in 0..1000 {
+        assert!(spans.of_series(number as u64, TimeRange::from_ms(number, number)).next().is_some());
+    }
+    let mut written = Vec::new();
+    spans.write(&mut written).expect("memory takes it");
+    assert_eq!(written.len(), 40 + 2 * 24);
+}
+
+#[test]
+fn the_bytes_stay_as_specified() {
+    let advance = PositionChange::Advance {
+        round: 5,
+        next_ms: Some(TimestampMs(7)),
+        skipped: Some((TimestampMs(1), TimestampMs(2))),
+    };
+    let mut positions = SendPositions::default();
+    for (change, json) in [
+        (PositionChange::Remove, r#"["far","remove"]"#),
+        (PositionChange::Add, r#"["far","add"]"#),
+        (PositionChange::Begin, r#"["far","begin"]"#),
+        (advance, r#"["far",{"advance":{"round":5,"next_ms":7,"skipped":[1,2]}}]"#),
+    ] {
+        let bytes = [&[1, 13, 0, 0, 0, 0, 0, 0, 0, 0], json.as_bytes()].concat();
+        assert_eq!(command(change).encode(), bytes);
+        assert_eq!(ShardCommand::decode(&bytes, ClusterLevel::NEWEST), Ok(command(change)));
+        assert!(ShardCommand::decode(&bytes, ClusterLevel(6)).is_err());
+        positions.apply(5, "far".to_owned(), change);
+        let sample = StoredSample { series_hash: 42, time_ms: TimestampMs(8), is_out_of_order: false };
+        positions.add_samples(TimestampMs(9), &[sample], 1);
+    }
+    let numbers =
+        |numbers: &[i64]| numbers.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>();
+    let spans = numbers(&[9, i64::MAX, i64::MIN, 1, 42, 8, 8, 0]);
+    let golden =
+        [numbers(&[1, 3]), b"far\x01\x01\x01\x01".to_vec(), numbers(&[1, 2, 5, 7]), spans.clone(), spans]
+            .concat();
+    assert_eq!(SendPositions::read(&mut golden.as_slice()).expect("as specified"), positions);
+    for length in 0..golden.len() {
+        assert!(SendPositions::read(&mut &golden[..length]).is_err(), "cut after {length} bytes");
+    }
+}

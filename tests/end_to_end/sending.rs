@@ -1,0 +1,176 @@
+//! Remote write from storage: what a cluster has acknowledged reaches the receiver, or is named as skipped.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::harness::relay::{LinkQuality, NetworkRelay};
+use crate::harness::{
+    ApiClient, LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, exact_now_ms, free_ports, series, until,
+};
+
+const SERIES: usize = 40;
+const WINDOW_MS: i64 = 5000;
+
+/// Returns an entry of `remote_write`. Samples older than `age_limit` are skipped, unless that is `0s`.
+fn receiver(name: &str, address: &str, age_limit: &str) -> Value {
+    json!({
+        "name": name,
+        "url": format!("http://{address}/api/v1/write"),
+        "from_storage": true,
+        "queue_config": {"batch_send_deadline": "200ms", "max_backoff": "200ms", "sample_age_limit": age_limit},
+    })
+}
+
+/// Writes a configuration, and returns its flag.
+fn configure(dir: &Path, region: &str, receivers: &[Value], more: &str) -> String {
+    let file = dir.join("norn.yml");
+    let text = format!(
+        "{NO_SCRAPES}global: {{external_labels: {{region: {region}}}}}\nremote_write: {}\n{more}",
+        json!(receivers)
+    );
+    fs::write(&file, text).expect("a file");
+    format!("--config.file={}", file.display())
+}
+
+/// Writes a sample of each series, and returns its time.
+async fn write(remote: &RemoteWriter, time_ms: i64) -> i64 {
+    let written: Vec<_> = (0..SERIES)
+        .map(|number| series("m", &[("i", &number.to_string())], vec![(time_ms, time_ms as f64)]))
+        .collect();
+    until("an acknowledgement", async || remote.write(&written).await).await;
+    time_ms
+}
+
+/// Waits until each series of the region `east` has exactly the samples of these times.
+async fn wait_for_samples(api: &ApiClient, times_ms: &[i64]) {
+    let mut expected: Vec<_> = times_ms.iter().map(|time_ms| (*time_ms, *time_ms as f64)).collect();
+    expected.sort_by_key(|(time_ms, _)| *time_ms);
+    expected.dedup();
+    until("all samples", async || {
+        let found = api.raw("m{region='east'}[1d]", exact_now_ms()).await?;
+        let equal =
+            found.iter().filter(|(labels, samples)| labels.len() == 3 && **samples == expected).count();
+        (equal == SERIES).then_some(()).ok_or_else(|| format!("{found:?} instead of {expected:?}"))
+    })
+    .await;
+}
+
+/// Waits until the process's own metrics have a line.
+async fn wait_for_metric(api: &ApiClient, line: &str) {
+    until(line, async || {
+        let (_, text) = api.get("/metrics").await?;
+        let is_there = text.lines().any(|found| found == line);
+        is_there.then_some(()).ok_or(text)
+    })
+    .await;
+}
+
+/// Waits until a part of the first shard's list of receivers has a value.
+async fn wait_for_status(api: &ApiClient, pointer: &str, expected: Option<Value>) {
+    until("the status of the receivers", async || {
+        let status = api.data("/api/v1/status/cluster", &[]).await?;
+        let replica = &status["shards"][0]["replicas"][0];
+        let is_there =
+            replica["state"] == "leader" && replica["receivers"].pointer(pointer) == expected.as_ref();
+        is_there.then_some(()).ok_or(replica.to_string())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_backlog_survives_restarts_a_lost_disk_and_a_split() {
+    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
+    let link = NetworkRelay::start(&hub.address).await;
+    link.set(LinkQuality::Cut);
+    let receivers = [receiver("hub", &link.address, "0s")];
+    let config = configure(near.path(), "east", &receivers, "norn: {cluster: {shards: 1, split_series: 30}}");
+    let mut cluster =
+        LocalCluster::start(near.path(), &[config, format!("--storage.block-duration={WINDOW_MS}ms")]).await;
+    let remote = cluster.remote("ingester-0");
+    let first_ms = write(&remote, exact_now_ms()).await;
+    let mut times_ms = vec![first_ms];
+    until("three published windows, and a block of a new shard", async || {
+        times_ms.push(write(&remote, exact_now_ms()).await);
+        let state = cluster.control_state().await?;
+        let is_done = state.catalogue.active().any(|meta| {
+            state.shard_map.origins.contains_key(&meta.shard) && meta.range.end.0 > first_ms + 2 * WINDOW_MS
+        });
+        is_done.then_some(()).ok_or_else(|| format!("{:?}", state.shard_map))
+    })
+    .await;
+    times_ms.push(write(&remote, first_ms - 60_000).await);
+
+    let ingesters = ["ingester-0", "ingester-1", "ingester-2"];
+    for name in ingesters {
+        cluster.kill(name).await;
+    }
+    fs::remove_dir_all(cluster.configuration("ingester-2").with_file_name("data")).expect("its disk");
+    ingesters.iter().for_each(|name| cluster.begin_again(name));
+    times_ms.push(write(&remote, exact_now_ms()).await);
+    times_ms.push(write(&remote, first_ms - 1).await);
+
+    link.set(LinkQuality::Open(Duration::ZERO));
+    wait_for_samples(&hub.api(), &times_ms).await;
+    wait_for_samples(&cluster.api(), &times_ms).await;
+}
+
+#[tokio::test]
+async fn two_clusters_that_send_to_each_other_do_not_loop() {
+    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let port = free_ports(1);
+    let config = configure(far.path(), "west", &[receiver("peer", &format!("127.0.0.1:{port}"), "0s")], "");
+    let west = NornProcess::standalone(far.path(), free_ports(1), &[&config]).await;
+    let config = configure(near.path(), "east", &[receiver("peer", &west.address, "0s")], "");
+    let east = NornProcess::standalone(near.path(), port, &[&config]).await;
+    let mut times_ms = Vec::new();
+    // An echo that was sent again would show in the counts of the next turn.
+    for turn in 1..=2 {
+        times_ms.push(write(&RemoteWriter::new(&east.address), exact_now_ms()).await);
+        let line = format!("norn_remote_write_samples_sent_total{{remote_name=\"peer\"}} {}", turn * SERIES);
+        for norn in [&west, &east] {
+            wait_for_metric(&norn.api(), &line).await;
+            wait_for_samples(&norn.api(), &times_ms).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn what_is_skipped_is_named_and_a_dead_receiver_raises_the_alarm() {
+    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
+    let link = NetworkRelay::start(&hub.address).await;
+    link.set(LinkQuality::Stalled);
+    let receivers = [receiver("hub", &hub.address, "10m"), receiver("stalled", &link.address, "2s")];
+    let norn = NornProcess::standalone(
+        near.path(),
+        free_ports(1),
+        &[&configure(near.path(), "east", &receivers, "")],
+    )
+    .await;
+    let api = norn.api();
+    let remote = RemoteWriter::new(&norn.address);
+    let now_ms = write(&remote, exact_now_ms()).await;
+    let old_ms = write(&remote, now_ms - 900_000).await;
+    wait_for_status(&api, "/0/skipped", Some(json!([old_ms, old_ms]))).await;
+    wait_for_samples(&hub.api(), &[now_ms]).await;
+
+    // The hub has another value, and refuses this one. It is ahead of the clock, so it waits for the stalled receiver too.
+    let ahead_ms = now_ms + 300_000;
+    for (address, value) in [(&hub.address, 1.0), (&norn.address, 2.0)] {
+        let written = [series("conflict", &[("region", "east")], vec![(ahead_ms, value)])];
+        until("an acknowledgement", async || RemoteWriter::new(address).write(&written).await).await;
+    }
+    wait_for_status(&api, "/0/skipped", Some(json!([old_ms, ahead_ms]))).await;
+    wait_for_metric(&api, "norn_remote_write_samples_refused_total{remote_name=\"hub\"} 1").await;
+    wait_for_metric(&api, "norn_alarm_causes{alarm=\"NornRemoteWriteBehind\"} 1").await;
+
+    configure(near.path(), "east", &receivers[..1], "");
+    norn.signal("HUP");
+    wait_for_status(&api, "/1", None).await;
+    wait_for_metric(&api, "norn_remote_write_behind_seconds{remote_name=\"hub\",shard=\"1\"} 0").await;
+    wait_for_metric(&api, "norn_alarm_causes{alarm=\"NornRemoteWriteBehind\"} 0").await;
+}
