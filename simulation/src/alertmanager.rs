@@ -12,9 +12,9 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexS
 use crate::environment::SimulationEnvironment;
 
 /// Bytes that may wait in each direction of a connection.
-const STREAM_BYTES: usize = 64 << 10;
+pub(crate) const STREAM_BYTES: usize = 64 << 10;
 const LENGTH_HEADER: &str = "content-length:";
-const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
+pub(crate) const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
 /// An alert as it is posted to Alertmanagers.
 #[derive(Deserialize)]
@@ -48,7 +48,7 @@ async fn serve(environment: &SimulationEnvironment, mut stream: BufReader<Duplex
 }
 
 /// Reads the head of a request; returns the length of its body.
-async fn read_head(stream: &mut BufReader<DuplexStream>) -> io::Result<usize> {
+pub(crate) async fn read_head(stream: &mut BufReader<DuplexStream>) -> io::Result<usize> {
     let mut length = 0;
     loop {
         let mut line = String::new();

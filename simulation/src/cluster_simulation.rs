@@ -12,6 +12,7 @@ mod absences;
 mod fault;
 mod large;
 mod lasting;
+mod sending;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -16,6 +16,7 @@ use crate::history::SampleHistory;
 use crate::network::{MachineNumber, SimulatedNetwork};
 use crate::objects::SimulatedStore;
 use crate::progress::ProgressLog;
+use crate::receiver::SimulatedReceiver;
 use crate::trace::EventTrace;
 
 /// Name of every simulated cluster.
@@ -55,6 +56,8 @@ pub(crate) struct ClusterLayout {
     pub(crate) without_room: Option<MachineNumber>,
     /// Ingesters are asked for their status at one in this many looks. It is odd, so that both shifts of a cluster of six get a turn.
     pub(crate) looks_a_status: u64,
+    /// Whether ingesters send their samples to a receiver of remote write.
+    pub(crate) has_receiver: bool,
 }
 
 impl ClusterLayout {
@@ -72,6 +75,7 @@ impl ClusterLayout {
         forget_after: ::ingester::IngesterConfig::FORGET_AFTER,
         without_room: None,
         looks_a_status: 1,
+        has_receiver: false,
     };
 }
 
@@ -84,6 +88,7 @@ pub(crate) struct SimulationEnvironment {
     pub(crate) trace: EventTrace,
     pub(crate) history: Arc<Mutex<SampleHistory>>,
     pub(crate) alerts: Arc<Mutex<AlertHistory>>,
+    pub(crate) receiver: Arc<Mutex<SimulatedReceiver>>,
     pub(crate) violations: ViolationLog,
     pub(crate) progress: ProgressLog,
     pub(crate) first_ingesters: Arc<Vec<FirstIngester>>,
@@ -135,6 +140,7 @@ impl SimulationEnvironment {
             trace,
             history: Arc::default(),
             alerts: Arc::default(),
+            receiver: Arc::new(Mutex::new(SimulatedReceiver::new(seed))),
             violations: ViolationLog::default(),
             progress: ProgressLog::default(),
             first_ingesters: Arc::new((0..layout.first_ingester_count).map(first).collect()),

@@ -138,6 +138,9 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
     let http = ingester.http_routes().merge(service::http::base_routes(&context)).into_router();
     environment.network.listen(machine, &http_address_of(machine), Routes::from(http));
     tokio::spawn(follow_alert_state(environment.clone(), machine, itself.clone()));
+    if environment.layout.has_receiver {
+        ingester.set_receivers(crate::receiver::connect(environment.clone()));
+    }
     ingester.start();
     *slot.lock() = Some(RunningProcess { session, itself });
     tokio::select! {

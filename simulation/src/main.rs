@@ -26,6 +26,7 @@ mod objects;
 mod progress;
 mod queriers;
 mod random;
+mod receiver;
 mod rulers;
 mod schedule;
 mod signals;
@@ -69,6 +70,7 @@ fn one(seed: u64, prints: PrintOptions, scenario: Scenario) -> bool {
         Scenario::ManyFaults => SimulationSize::draw(seed),
         Scenario::LastingFault => SimulationSize::lasting(seed),
         Scenario::LongAbsences => SimulationSize::absences(seed),
+        Scenario::Sending => SimulationSize::sending(seed),
         Scenario::Large(ingesters) => SimulationSize::large(ingesters),
     };
     let environment = SimulationEnvironment::new(seed, size, EventTrace::new(prints.trace));
@@ -82,10 +84,15 @@ fn one(seed: u64, prints: PrintOptions, scenario: Scenario) -> bool {
         Scenario::ManyFaults => simulation.run(),
         Scenario::LastingFault => simulation.run_lasting(),
         Scenario::LongAbsences => simulation.run_absences(),
+        Scenario::Sending => simulation.run_sending(),
         Scenario::Large(_) => simulation.run_large(),
     }
     // The weeks do not depend on the scenario, and the other scenarios run enough of them.
-    let weeks = if scenario == Scenario::LongAbsences { Ok(String::new()) } else { weeks::run(seed) };
+    let weeks = if matches!(scenario, Scenario::LongAbsences | Scenario::Sending) {
+        Ok(String::new())
+    } else {
+        weeks::run(seed)
+    };
     let weeks = weeks.unwrap_or_else(|(promise, how)| {
         environment.violations.record(promise, &how);
         String::new()

@@ -148,7 +148,7 @@ impl ClusterSimulation {
         state.missing_redundancy().map(|missing| missing.to_string()).or_else(|| self.unsettled())
     }
 
-    fn pass_time(&mut self, time: Duration) {
+    pub(super) fn pass_time(&mut self, time: Duration) {
         let until = self.now + time;
         while self.now < until && self.holds() {
             self.tick();
