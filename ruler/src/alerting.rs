@@ -20,7 +20,7 @@ use std::sync::Arc;
 use alertmanager_state::{AlertmanagerCommand, PostedAlert as NotifiedAlert};
 use alerts::{AlertCommand, GroupRight, RuleAlert, RuleChange, RuleId, RuleMemory};
 use cluster::{ClusterLevel, StateError};
-use config::rules::{AlertingRule, RuleConfig};
+use config::rules::AlertingRule;
 use futures::{StreamExt, TryStreamExt};
 use model::{Epoch, LabelSet, TimestampMs};
 use parking_lot::Mutex;
@@ -43,13 +43,13 @@ use crate::query::{LiveQueriers, QuerySample};
 use crate::{AlertSettings, RulerError};
 
 /// How often the last slots of rules with alerts are committed to the alert state, if nothing else changed.
-const SLOTS_COMMITTED_EACH_MS: i64 = 60_000;
+const SLOTS_COMMIT_INTERVAL_MS: i64 = 60_000;
 /// The longest link to a rule that the alert state gets; a longer one is left out.
 const SOURCE_BYTES_MAX: usize = 8 << 10;
 /// How many commands with alerts of one rule are in flight at a time. The control group accepts that many bytes at once.
 const COMMANDS_AT_ONCE: usize = 4;
 /// How many rules' last slots one command carries: far below the command size limit.
-const RULES_A_COMMAND_MAX: usize = 4_096;
+const RULES_PER_COMMAND_MAX: usize = 4_096;
 /// The most alerts of a rule that are evaluated on an async thread.
 const INLINE_ALERTS_MAX: usize = 64;
 
@@ -64,8 +64,8 @@ pub(crate) struct GroupAlerts {
     settings: AlertSettings,
     metrics: AlertMetrics,
     /// The group's alerting rules, by their index in the group. Empty until it has begun.
-    rules: BTreeMap<usize, RuleId>,
-    left: LeftAlerts,
+    rule_ids: BTreeMap<usize, RuleId>,
+    held: HeldAlerts,
     slots_committed_ms: TimestampMs,
     annotations_committed_ms: TimestampMs,
     /// When the former holder was last heard of; kept while taking the group over fails, since that overwrites it in the alert state.
@@ -73,9 +73,9 @@ pub(crate) struct GroupAlerts {
     takeover_size: Option<TakeoverSize>,
 }
 
-/// The alert state that a group's worker passes to its successor in this process.
+/// The alerts that this process holds for a group. When the group is edited, its worker passes them to the next one.
 #[derive(Default)]
-pub(crate) struct LeftAlerts {
+pub(crate) struct HeldAlerts {
     memories: BTreeMap<RuleId, SharedMemory>,
     /// The rules that have these memories. A memory itself learns its link only with a committed alert.
     links: KnownLinks,
@@ -106,10 +106,6 @@ impl GroupAlerts {
         metrics: AlertMetrics,
     ) -> Self {
         let GroupNotices { group, session, settings, .. } = notices.clone();
-        let rules = BTreeMap::new();
-        let left = LeftAlerts::default();
-        let slots_committed_ms = TimestampMs::ZERO;
-        let annotations_committed_ms = TimestampMs::ZERO;
         Self {
             context,
             group,
@@ -119,23 +115,23 @@ impl GroupAlerts {
             former,
             settings,
             metrics,
-            rules,
-            left,
-            slots_committed_ms,
-            annotations_committed_ms,
+            rule_ids: BTreeMap::new(),
+            held: HeldAlerts::default(),
+            slots_committed_ms: TimestampMs::ZERO,
+            annotations_committed_ms: TimestampMs::ZERO,
             left_at_ms: None,
             takeover_size: None,
         }
     }
 
     /// Takes over the alerts of the group that this one replaces.
-    pub(crate) fn inherit(&mut self, left: LeftAlerts) {
-        self.left = left;
+    pub(crate) fn inherit(&mut self, held: HeldAlerts) {
+        self.held = held;
     }
 
     /// Moves all state out, for the next worker.
-    pub(crate) fn leave(&mut self) -> LeftAlerts {
-        std::mem::take(&mut self.left)
+    pub(crate) fn leave(&mut self) -> HeldAlerts {
+        std::mem::take(&mut self.held)
     }
 
     /// Begins to evaluate under a lease; returns the series of the alerts that were taken over, by rule index. Series of
@@ -148,43 +144,49 @@ impl GroupAlerts {
         epoch: Epoch,
         reservation: &mut MemoryReservation,
     ) -> Result<Vec<(Option<usize>, Vec<LabelSet>)>, TakeoverError> {
-        if self.left.epoch == Some(epoch) {
+        if self.held.epoch == Some(epoch) {
             // The former worker's series are inherited with it.
             self.assign_ids();
-            self.expire_gone();
+            self.expire_removed_rules();
             return Ok(Vec::new());
         }
         self.gaps.inherit(&self.session).await;
-        let mut left = LeftAlerts { epoch: Some(epoch), ..LeftAlerts::default() };
+        let mut held = HeldAlerts { epoch: Some(epoch), ..HeldAlerts::default() };
         // A group without alerting rules may have had some, and has its progress in the alert state.
         let has_progress = self.session.state().level >= ClusterLevel::RECORDING_PROGRESS;
         let has_alerts = namesakes::list_alerting(&self.group).next().is_some();
         if has_progress || (has_alerts && self.has_alert_state()) {
-            left.memories = self.take_over(epoch, reservation).await?;
-            left.is_in_state = true;
+            held.memories = self.take_over(epoch, reservation).await?;
+            held.is_in_state = true;
         }
-        self.left = left;
+        self.held = held;
         self.assign_ids();
-        let index = |id: &RuleId| self.rules.iter().find(|(_, known)| *known == id).map(|(index, _)| *index);
-        let series =
-            |memory: &SharedMemory| memory.lock().series().into_iter().map(|(labels, _)| labels).collect();
-        let found = self.left.memories.iter().map(|(id, memory)| (index(id), series(memory))).collect();
-        self.expire_gone();
-        Ok(found)
+        let mut series_by_rule = Vec::new();
+        for (id, memory) in &self.held.memories {
+            let series = memory.lock().series().into_iter().map(|(labels, _)| labels).collect();
+            series_by_rule.push((self.find_index(*id), series));
+        }
+        self.expire_removed_rules();
+        Ok(series_by_rule)
+    }
+
+    /// Returns the index of a rule in the group; `None` if it was removed.
+    fn find_index(&self, id: RuleId) -> Option<usize> {
+        self.rule_ids.iter().find(|(_, other)| **other == id).map(|(index, _)| *index)
     }
 
     /// Decides which rule continues which of the alerts that were left.
     fn assign_ids(&mut self) {
-        let mut known = std::mem::take(&mut self.left.links);
-        for (id, memory) in &self.left.memories {
+        let mut known = std::mem::take(&mut self.held.links);
+        for (id, memory) in &self.held.memories {
             known.entry(*id).or_insert_with(|| memory.lock().source().into());
         }
-        self.rules = match_ids(&self.group, &known, &self.former.configured.get());
+        self.rule_ids = match_ids(&self.group, &known, &self.former.configured.get());
         let links = self
-            .rules
+            .rule_ids
             .iter()
             .map(|(index, id)| (*id, generator_url("", self.group.rules[*index].expr(), "")));
-        self.left.links = links.collect();
+        self.held.links = links.collect();
     }
 
     /// Takes the group over in the alert state, and returns the alerts there.
@@ -208,7 +210,9 @@ impl GroupAlerts {
         let mut memories = BTreeMap::new();
         for (id, rule) in state.rules() {
             let mut memory = RuleMemory::from_state(rule);
-            gap.into_iter().for_each(|gap| memory.note_gap(gap));
+            if let Some(gap) = gap {
+                memory.note_gap(gap);
+            }
             memories.insert(*id, Arc::new(Mutex::new(memory)));
         }
         Ok(memories)
@@ -219,7 +223,7 @@ impl GroupAlerts {
     }
 
     fn right(&self) -> GroupRight {
-        GroupRight { group: self.group.lease(), epoch: self.left.epoch.unwrap_or_default() }
+        GroupRight { group: self.group.lease(), epoch: self.held.epoch.unwrap_or_default() }
     }
 
     async fn take_state(&self, epoch: Epoch) -> Result<(), SessionError> {
@@ -238,15 +242,15 @@ impl GroupAlerts {
         rule_result: Result<Vec<QuerySample>, RulerError>,
         queriers: &LiveQueriers,
     ) -> Result<AlertEvaluation, RulerError> {
-        let id = self.rules[&index];
-        let memory = Arc::clone(self.left.memories.entry(id).or_default());
+        let id = self.rule_ids[&index];
+        let memory = Arc::clone(self.held.memories.entry(id).or_default());
         if rule_result.as_ref().is_err_and(RulerError::is_unavailable) {
             memory.lock().note_unavailable(slot_ms);
         }
         let mut result = rule_result?;
         let options = self.notices.options((index, rule));
         let series = result.len();
-        let left_out = keep_first(&mut result, options.alerts_max());
+        let left_out = keep_lowest_labels(&mut result, options.alerts_max());
         self.metrics.left_out.inc_by(left_out as u64);
         let expander = TemplateExpander {
             rule: rule.clone(),
@@ -256,6 +260,7 @@ impl GroupAlerts {
             metrics: self.metrics.templates.clone(),
         };
         let found = expander.expand(result, queriers).await?;
+        // A rule that is new in this group may have come from another one.
         if memory.lock().evaluated_ms().is_none() {
             self.adopt_moved(id, make_id(rule, 0), &memory, &found).await;
         }
@@ -271,6 +276,7 @@ impl GroupAlerts {
                 0 => memory.evaluate(found, slot_ms, &options, &times),
                 _ => memory.evaluate_part(found, slot_ms, &options, &times),
             };
+            // Alerts are also resent beside this evaluation, and that must not send what is not committed yet.
             memory.withhold_news();
             let active = memory.active().map(|(labels, alert)| (labels.clone(), alert.clone())).collect();
             (outcome, AlertEvaluation { series: memory.series(), active, overflow: None })
@@ -280,6 +286,7 @@ impl GroupAlerts {
         let refused = self.commit(id, &memory, slot_ms).await?;
         memory.lock().release_news();
         self.remove_former_copies(id, make_id(rule, 0), &memory);
+        // This comes last because a failed rule may have lost its alerts, which had to be committed too.
         outcome?;
         let overflow = match (left_out, refused) {
             (0, 0) => None,
@@ -296,20 +303,22 @@ impl GroupAlerts {
         memory: &SharedMemory,
         slot_ms: TimestampMs,
     ) -> Result<usize, RulerError> {
-        if !self.left.is_in_state {
+        if !self.held.is_in_state {
             if !self.has_alert_state() {
                 return Ok(0);
             }
-            self.take_state(self.left.epoch.unwrap_or_default()).await.map_err(commit_error)?;
-            self.left.is_in_state = true;
+            // The cluster level has risen since this ruler took the group.
+            self.take_state(self.held.epoch.unwrap_or_default()).await.map_err(commit_error)?;
+            self.held.is_in_state = true;
         }
-        self.tell_ends(memory).await.map_err(commit_error)?;
-        let change = match self.has_new_annotations(slot_ms) {
-            true => memory.lock().changes_and_annotations(id),
-            false => memory.lock().changes(id),
+        self.report_ends(memory).await.map_err(commit_error)?;
+        let change = if self.are_annotations_due(slot_ms) {
+            memory.lock().changes_and_annotations(id)
+        } else {
+            memory.lock().changes(id)
         };
         let Some(change) = change else { return Ok(0) };
-        let change = RuleChange { source: self.source(id), ..change };
+        let change = RuleChange { source: self.link_to(id), ..change };
         let parts = change.split(&self.group.lease()).into_iter().map(|part| self.commit_part(part, memory));
         let refusals = futures::stream::iter(parts).buffer_unordered(COMMANDS_AT_ONCE);
         refusals.try_fold(0, |sum, refused| ready(Ok(sum + refused))).await
@@ -318,6 +327,7 @@ impl GroupAlerts {
     /// Commits one part of the changes to a rule's alerts. Returns how many were refused.
     async fn commit_part(&self, part: RuleChange, memory: &SharedMemory) -> Result<usize, RulerError> {
         let command = AlertCommand::Change { right: self.right(), rules: vec![part.clone()] };
+        // A command whose response is lost may still have been applied.
         memory.lock().note_sent(&part);
         match self.session.change_alerts(&command).await {
             Ok(()) => memory.lock().note_committed(&part),
@@ -333,26 +343,26 @@ impl GroupAlerts {
     }
 
     /// Returns whether annotations are due to be committed: a notifier is running, and the last ones are old enough.
-    fn has_new_annotations(&self, slot_ms: TimestampMs) -> bool {
+    fn are_annotations_due(&self, slot_ms: TimestampMs) -> bool {
         let since_ms = (slot_ms - self.annotations_committed_ms).abs();
         since_ms >= self.settings.times.resend_delay_ms
             && self.session.state().leases.contains_key(NOTIFIER_LEASE)
     }
 
     /// Reports to the notifiers the end of alerts that the alert state is about to forget: afterwards their labels would be lost.
-    async fn tell_ends(&self, memory: &SharedMemory) -> Result<(), SessionError> {
+    async fn report_ends(&self, memory: &SharedMemory) -> Result<(), SessionError> {
         let at = TimestampMs::now();
         let is_notifying = self.session.state().leases.contains_key(NOTIFIER_LEASE);
         let ends: Vec<NotifiedAlert> = {
             let memory = memory.lock();
             // A running notifier already knows of an end that has been in the alert state.
-            let left = memory
+            let leaving = memory
                 .leaving(at)
                 .into_iter()
                 .filter(|end| !is_notifying || !memory.is_committed_as_resolved(&end.labels));
             let source: Arc<str> = memory.source().into();
             let labels = self.external_labels();
-            left.map(|end| NotifiedAlert::from_rule(end, Arc::clone(&source), &labels, at)).collect()
+            leaving.map(|end| NotifiedAlert::from_rule(end, Arc::clone(&source), &labels, at)).collect()
         };
         if ends.is_empty() {
             return Ok(());
@@ -369,15 +379,10 @@ impl GroupAlerts {
     }
 
     /// Returns the link to a rule's expression, for notifiers that read the alert state.
-    fn source(&self, id: RuleId) -> Arc<str> {
-        let index = self.rules.iter().find(|(_, known)| **known == id).map(|(index, _)| *index);
-        let link = match index.map(|index| &self.group.rules[index]) {
-            Some(RuleConfig::Alerting(rule)) => {
-                let view = view_parameters(&self.session.state(), self.group.reads.scope);
-                generator_url(&self.external_url(), &rule.expr, &view)
-            }
-            _ => return Arc::default(),
-        };
+    fn link_to(&self, id: RuleId) -> Arc<str> {
+        let Some(index) = self.find_index(id) else { return Arc::default() };
+        let view = view_parameters(&self.session.state(), self.group.reads.scope);
+        let link = generator_url(&self.external_url(), self.group.rules[index].expr(), &view);
         if link.len() <= SOURCE_BYTES_MAX { link } else { Arc::default() }
     }
 
@@ -386,24 +391,25 @@ impl GroupAlerts {
     /// # Errors
     /// As [`GroupAlerts::evaluate`].
     pub(crate) async fn commit_slots(&mut self, slot_ms: TimestampMs) -> Result<(), RulerError> {
-        if self.has_new_annotations(slot_ms) {
+        if self.are_annotations_due(slot_ms) {
             self.annotations_committed_ms = slot_ms;
         }
         // For notifiers a heartbeat ends a few resend delays after the slot that the alert state has.
-        let each_ms = match self.group.inputs.rules.iter().any(|rule| rule.is_heartbeat) {
-            true => SLOTS_COMMITTED_EACH_MS.min(self.settings.times.resend_delay_ms),
-            false => SLOTS_COMMITTED_EACH_MS,
+        let commit_interval_ms = if self.group.inputs.rules.iter().any(|rule| rule.is_heartbeat) {
+            SLOTS_COMMIT_INTERVAL_MS.min(self.settings.times.resend_delay_ms)
+        } else {
+            SLOTS_COMMIT_INTERVAL_MS
         };
-        if !self.left.is_in_state {
+        if !self.held.is_in_state {
             return Ok(());
         }
-        self.commit_gone(slot_ms).await?;
-        if (slot_ms - self.slots_committed_ms).abs() < each_ms {
+        self.commit_removed_rules(slot_ms).await?;
+        if (slot_ms - self.slots_committed_ms).abs() < commit_interval_ms {
             return Ok(());
         }
-        let slots = self.left.memories.iter().filter_map(|(id, memory)| memory.lock().last_slot(*id));
+        let slots = self.held.memories.iter().filter_map(|(id, memory)| memory.lock().last_slot(*id));
         let slots: Vec<RuleChange> = slots.collect();
-        for rules in slots.chunks(RULES_A_COMMAND_MAX) {
+        for rules in slots.chunks(RULES_PER_COMMAND_MAX) {
             let command = AlertCommand::Change { right: self.right(), rules: rules.to_vec() };
             self.session.change_alerts(&command).await.map_err(commit_error)?;
         }
@@ -414,12 +420,12 @@ impl GroupAlerts {
     /// Sends a rule's alerts to the Alertmanagers.
     pub(crate) async fn send_alerts(
         &self,
-        index: (usize, &AlertingRule),
+        (index, rule): (usize, &AlertingRule),
         at_ms: TimestampMs,
         membership: LiveMembership,
     ) {
-        if let Some(memory) = self.rules.get(&index.0).and_then(|id| self.left.memories.get(id)) {
-            self.notices.send_due(index, memory, at_ms, (membership, self.right().epoch)).await;
+        if let Some(memory) = self.rule_ids.get(&index).and_then(|id| self.held.memories.get(id)) {
+            self.notices.send_due((index, rule), memory, at_ms, (membership, self.right().epoch)).await;
         }
     }
 
@@ -431,9 +437,9 @@ impl GroupAlerts {
 
     /// Returns the memory of each alerting rule, with its index in the group.
     fn memories(&mut self) -> Vec<(usize, SharedMemory)> {
-        self.rules
+        self.rule_ids
             .iter()
-            .map(|(index, id)| (*index, Arc::clone(self.left.memories.entry(*id).or_default())))
+            .map(|(index, id)| (*index, Arc::clone(self.held.memories.entry(*id).or_default())))
             .collect()
     }
 
@@ -447,10 +453,10 @@ impl GroupAlerts {
 }
 
 /// Keeps the series with the lowest labels, so that each evaluation of a storm sees the same ones. Returns how many were removed.
-fn keep_first(result: &mut Vec<QuerySample>, count: usize) -> usize {
+fn keep_lowest_labels(result: &mut Vec<QuerySample>, count: usize) -> usize {
     let left_out = result.len().saturating_sub(count);
     if left_out > 0 {
-        result.select_nth_unstable_by(count, |left, right| left.labels.cmp(&right.labels));
+        result.select_nth_unstable_by(count, |a, b| a.labels.cmp(&b.labels));
         result.truncate(count);
     }
     left_out

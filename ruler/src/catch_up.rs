@@ -54,10 +54,10 @@ const SLOTS_AT_ONCE_MAX: usize = 8;
 /// How often a missed slot is tried, each time after a current one has succeeded.
 const ATTEMPTS_MAX: usize = 5;
 /// The progress is committed once in this time or in this many slots, whichever is sooner. A successor checks the slots since then again.
-const SYNC_INTERVAL_MS_MAX: i64 = 60_000;
-const SYNC_SLOTS_MAX: i64 = 20;
-/// For how many of those times the progress names filled slots, so that every group that reads them has seen it.
-const FILLED_SHOWN_MS: i64 = 3 * SYNC_INTERVAL_MS_MAX;
+const COMMIT_INTERVAL_MS_MAX: i64 = 60_000;
+const SLOTS_PER_COMMIT_MAX: i64 = 20;
+/// For how long the progress names filled slots, so that every group that reads them has seen it.
+const FILLED_SHOWN_MS: i64 = 3 * COMMIT_INTERVAL_MS_MAX;
 /// The longest pause after a failed read of the progress, and before a producer is asked again.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause before each probe.
@@ -102,7 +102,7 @@ struct HeldCatchUp {
     /// The slots that got results since the last commit.
     filled: Option<TimeRange>,
     /// Those of recent commits, each with its time.
-    shown: VecDeque<(TimestampMs, TimeRange)>,
+    recent_fills: VecDeque<(TimestampMs, TimeRange)>,
     filler: SlotFiller,
     producers: GroupProducers,
     late_input: LateInput,
@@ -190,32 +190,7 @@ impl GroupCatchUp {
             }
             sleep(self.retry_pause()).await;
         };
-        // The former ruler may not have seen what producers filled after its last look.
-        let followed_ms = progress.complete_ms - self.sync_interval_ms();
-        let uncommitted_ms = progress.complete_ms + self.sync_interval_ms() + self.schedule.interval_ms();
-        let filler = SlotFiller::new(&self, delete_mark, uncommitted_ms);
-        let producers =
-            GroupProducers::new(Arc::clone(&self.recorder.group), self.ports.configured.clone(), followed_ms);
-        let shown = [(progress.filled_at_ms, progress.filled)]
-            .into_iter()
-            .filter(|(_, slots)| !slots.is_empty())
-            .collect();
-        let CatchUpPorts { configured, arrivals, .. } = self.ports.clone();
-        let late_input = LateInput::new(Arc::clone(&self.recorder.group), configured, arrivals);
-        let held = HeldCatchUp {
-            owner: self,
-            backlog,
-            right,
-            progress,
-            filled: None,
-            shown,
-            filler,
-            producers,
-            late_input,
-            evidence: None,
-            failures: 0,
-        };
-        held.run().await
+        HeldCatchUp::new(self, backlog, right, progress, delete_mark).run().await
     }
 
     /// Adds the slots that the former ruler left to the backlog, and returns the progress to continue with.
@@ -231,30 +206,31 @@ impl GroupCatchUp {
             .await?;
         let former = self.session().read_alerts(&right.group).await?.progress();
         let first_ms = backlog.borrow().first_ms();
-        let begun = RecordingProgress::begun(self.hash_definition(delete_mark), first_ms - 1);
-        let Some(former) = former else { return Ok(begun) };
+        let fresh = RecordingProgress::begun(self.hash_definition(delete_mark), first_ms - 1);
+        let Some(former) = former else { return Ok(fresh) };
         // The former ruler's clock may have been ahead.
         if former.complete_ms.max(former.since_ms) > first_ms + self.schedule.interval_ms() {
             warn!(lease = right.group, "the progress of recording rules lies in the future; not catching up");
-            return Ok(begun);
+            return Ok(fresh);
         }
-        let left = TimeRange::new(self.schedule.next_after(former.complete_ms), first_ms - 1);
+        let unfinished = TimeRange::new(self.schedule.next_after(former.complete_ms), first_ms - 1);
         let oldest_ms = self.oldest_slot_ms(first_ms);
         backlog.send_modify(|backlog| {
-            backlog.add_unsure(left);
+            backlog.add_unsure(unfinished);
             backlog.abandon_before(oldest_ms);
         });
         // The former ruler has probably stored the slots that followed its last commit.
-        let lost = TimeRange::new(left.start.saturating_add(self.sync_interval_ms() + 1), oldest_ms - 1);
-        let abandoned = self.schedule.count(lost);
+        let too_old =
+            TimeRange::new(unfinished.start.saturating_add(self.commit_interval_ms() + 1), oldest_ms - 1);
+        let abandoned = self.schedule.count(too_old);
         if abandoned > 0 {
             self.metrics.missed.inc_by(abandoned);
             self.metrics.abandoned.inc_by(abandoned);
-            self.show_missing(TimeRange::new(left.start, lost.end), TOO_OLD_REASON);
+            self.show_missing(TimeRange::new(unfinished.start, too_old.end), TOO_OLD_REASON);
         }
         // After an edit or a delete the slots are only checked, so that those which were missed are shown.
-        let changed = RecordingProgress { complete_ms: former.complete_ms, ..begun };
-        Ok(if former.definition == begun.definition { former } else { changed })
+        let changed = RecordingProgress { complete_ms: former.complete_ms, ..fresh };
+        Ok(if former.definition == fresh.definition { former } else { changed })
     }
 
     /// Returns a number that changes with each edit of the recording rules, and with each delete.
@@ -269,8 +245,8 @@ impl GroupCatchUp {
         slot_ms.saturating_sub(age_ms.max(0))
     }
 
-    fn sync_interval_ms(&self) -> i64 {
-        SYNC_INTERVAL_MS_MAX.min(self.schedule.interval_ms().saturating_mul(SYNC_SLOTS_MAX))
+    fn commit_interval_ms(&self) -> i64 {
+        COMMIT_INTERVAL_MS_MAX.min(self.schedule.interval_ms().saturating_mul(SLOTS_PER_COMMIT_MAX))
     }
 
     fn retry_pause(&self) -> Duration {
@@ -287,31 +263,70 @@ impl GroupCatchUp {
 }
 
 impl HeldCatchUp {
+    /// Continues from the `progress` that the former ruler had committed.
+    fn new(
+        owner: GroupCatchUp,
+        backlog: SharedBacklog,
+        right: GroupRight,
+        progress: RecordingProgress,
+        delete_mark: Option<u32>,
+    ) -> Self {
+        // The former ruler may not have seen what producers filled after its last look.
+        let followed_ms = progress.complete_ms - owner.commit_interval_ms();
+        // It may also have evaluated the slots until its next commit was due.
+        let uncommitted_ms = progress.complete_ms + owner.commit_interval_ms() + owner.schedule.interval_ms();
+        let mut recent_fills = VecDeque::new();
+        if !progress.filled.is_empty() {
+            recent_fills.push_back((progress.filled_at_ms, progress.filled));
+        }
+        let group = &owner.recorder.group;
+        let CatchUpPorts { configured, arrivals, .. } = &owner.ports;
+        Self {
+            filler: SlotFiller::new(&owner, delete_mark, uncommitted_ms),
+            producers: GroupProducers::new(Arc::clone(group), configured.clone(), followed_ms),
+            late_input: LateInput::new(Arc::clone(group), configured.clone(), Arc::clone(arrivals)),
+            owner,
+            backlog,
+            right,
+            progress,
+            filled: None,
+            recent_fills,
+            evidence: None,
+            failures: 0,
+        }
+    }
+
     async fn run(mut self) -> Infallible {
         loop {
             self.follow_deletes();
             self.follow_inputs().await;
             self.commit().await;
-            let sync_at = Instant::now() + Duration::from_millis(self.owner.sync_interval_ms() as u64);
+            self.fill_until_commit_is_due().await;
+        }
+    }
+
+    async fn fill_until_commit_is_due(&mut self) {
+        let commit_at = Instant::now() + Duration::from_millis(self.owner.commit_interval_ms() as u64);
+        while Instant::now() < commit_at {
             // A delete is committed at once, or a successor could not tell that it came before the slots that it has to fill.
-            while Instant::now() < sync_at && !self.follow_deletes() {
-                // So is a step back, as after a correction of the clock.
-                if self.backlog.borrow().complete_ms() + self.owner.schedule.interval_ms()
-                    <= self.progress.complete_ms
-                {
-                    break;
-                }
-                let Some(slot_ms) = self.wait_for_slot().await else { continue };
-                match self.evidence.take().filter(|evidence| evidence.slots.contains(slot_ms)) {
-                    Some(evidence) => self.attempt(slot_ms, evidence).await,
-                    None => self.evidence = self.gather_evidence().await,
-                }
-                // Groups that read the results wait for the commit.
-                if self.backlog.borrow().is_empty() {
-                    break;
-                }
+            if self.follow_deletes() || self.is_behind_committed_progress() {
+                return;
+            }
+            let Some(slot_ms) = self.wait_for_slot().await else { continue };
+            match self.evidence.take().filter(|evidence| evidence.slots.contains(slot_ms)) {
+                Some(evidence) => self.try_to_fill(slot_ms, evidence).await,
+                None => self.evidence = self.gather_evidence().await,
+            }
+            // Groups that read the results wait for the commit.
+            if self.backlog.borrow().is_empty() {
+                return;
             }
         }
+    }
+
+    /// Returns whether the last commit calls slots complete that no longer are, as after a correction of the clock.
+    fn is_behind_committed_progress(&self) -> bool {
+        self.backlog.borrow().complete_ms() + self.owner.schedule.interval_ms() <= self.progress.complete_ms
     }
 
     /// Returns the oldest missed slot as soon as it may be evaluated, or `None` after a pause.
@@ -422,6 +437,7 @@ impl HeldCatchUp {
     /// Pauses the catch-up if an attempt that began at `pace` should be repeated, and returns whether it should.
     fn pause_to_retry(&mut self, error: &RulerError, pace: CatchUpPace) -> bool {
         let is_probe = pace != CatchUpPace::Running;
+        // A probe is expected to fail while the outage lasts, so it uses up no attempt.
         self.failures += usize::from(!is_probe);
         if !error.is_temporary() || self.failures >= ATTEMPTS_MAX {
             return false;
@@ -433,7 +449,7 @@ impl HeldCatchUp {
     }
 
     /// Evaluates the oldest missed slot once.
-    async fn attempt(&mut self, slot_ms: TimestampMs, evidence: OutageEvidence) {
+    async fn try_to_fill(&mut self, slot_ms: TimestampMs, evidence: OutageEvidence) {
         let permit = self.owner.ports.slot_permits.acquire().await.expect("nothing closes the semaphore");
         let next = self.backlog.borrow().successor(slot_ms);
         let pace = self.backlog.borrow().pace();
@@ -445,6 +461,7 @@ impl HeldCatchUp {
         let has_added = self.filler.take_has_added();
         if has_added {
             self.filled = Some(hull(self.filled.into_iter().chain([TimeRange::new(slot_ms, slot_ms)])));
+            // The later slots were computed while this one was still missing.
             if next == NextSlot::Stored && self.owner.group().reads_own_history() {
                 self.show_late_input(TimeRange::new(slot_ms, TimestampMs::MAX));
             }
@@ -477,9 +494,9 @@ impl HeldCatchUp {
                 to_ms = slots.end.0,
                 "made up for missed evaluations"
             );
-            self.shown.retain(|(at_ms, _)| now_ms.ms_since(*at_ms) < FILLED_SHOWN_MS);
-            self.shown.push_back((now_ms, slots));
-            self.progress.filled = hull(self.shown.iter().map(|(_, slots)| *slots));
+            self.recent_fills.retain(|(at_ms, _)| now_ms.ms_since(*at_ms) < FILLED_SHOWN_MS);
+            self.recent_fills.push_back((now_ms, slots));
+            self.progress.filled = hull(self.recent_fills.iter().map(|(_, slots)| *slots));
             self.progress.filled_at_ms = now_ms;
         }
         self.progress.complete_ms = self.backlog.borrow().complete_ms();

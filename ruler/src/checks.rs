@@ -54,7 +54,7 @@ fn find_problems(
         // Another ruler checks its own groups, and a lost control group has its own alarm.
         if node.is_none_or(|node| state.leases.get(&group.lease()).is_some_and(|lease| lease.holder != node))
         {
-            status.excuse();
+            status.reset_stall_timer();
             continue;
         }
         match status.problem(now) {

@@ -1,8 +1,9 @@
 //! Evaluates one group at one time. A rule's result is stored before a rule that may read it is evaluated; independent
 //! rules are evaluated together, as a `run`.
 //!
-//! Invariant: `previous` holds, for each rule, the series that were written and have not been ended by a staleness marker;
-//! `inherited` those of the group that was replaced by this one.
+//! A series is *open* from its first sample until its staleness marker. Every open series of the group is in one of three places, so
+//! that none is forgotten: `open_series` if this worker wrote it, `inherited` if the worker before an edit did, and otherwise only in the
+//! shards, where those of `rules_to_look_up` are searched.
 
 pub(crate) mod memory;
 mod run;
@@ -20,7 +21,7 @@ use tracing::warn;
 
 use self::run::{GroupLost, SlotTotals};
 use crate::RulerError;
-use crate::alerting::{GroupAlerts, LeftAlerts, TakeoverError};
+use crate::alerting::{GroupAlerts, HeldAlerts, TakeoverError};
 use crate::endings::{GroupEndings, is_named_by};
 use crate::load::LoadedGroup;
 use crate::metrics::GroupMetrics;
@@ -40,10 +41,11 @@ pub(crate) struct GroupEvaluator {
     alerts: GroupAlerts,
     recorder: GroupRecorder,
     memory: Arc<MemoryPool>,
-    previous: Vec<HashSet<LabelSet>>,
+    /// By the index of their rule.
+    open_series: Vec<HashSet<LabelSet>>,
     inherited: HashSet<LabelSet>,
     /// The rules, by index, of which another ruler may have left series open.
-    unlisted: Vec<usize>,
+    rules_to_look_up: Vec<usize>,
     endings: GroupEndings,
     log: LossLog,
 }
@@ -53,7 +55,7 @@ pub(crate) struct GroupEvaluator {
 pub(crate) struct GroupMemory {
     /// Series that were written and have no staleness marker yet.
     pub(crate) series: HashSet<LabelSet>,
-    pub(crate) alerts: LeftAlerts,
+    pub(crate) alerts: HeldAlerts,
 }
 
 /// Whether an evaluation ran to its end.
@@ -76,8 +78,8 @@ impl GroupEvaluator {
         memory: Arc<MemoryPool>,
     ) -> Self {
         let GroupEndings { group, session, appender, .. } = endings.clone();
-        let unlisted = (0..group.rules.len()).collect();
-        let previous = vec![HashSet::new(); group.rules.len()];
+        let rules_to_look_up = (0..group.rules.len()).collect();
+        let open_series = vec![HashSet::new(); group.rules.len()];
         let inherited = HashSet::new();
         Self {
             group,
@@ -89,9 +91,9 @@ impl GroupEvaluator {
             alerts,
             recorder,
             memory,
-            previous,
+            open_series,
             inherited,
-            unlisted,
+            rules_to_look_up,
             endings,
             log: LossLog::default(),
         }
@@ -99,27 +101,27 @@ impl GroupEvaluator {
 
     /// Forgets the written series and firing alerts: another ruler may have the group by now.
     pub(crate) fn forget(&mut self) {
-        self.previous.iter_mut().for_each(HashSet::clear);
+        self.open_series.iter_mut().for_each(HashSet::clear);
         self.inherited.clear();
-        self.unlisted = (0..self.group.rules.len()).collect();
+        self.rules_to_look_up = (0..self.group.rules.len()).collect();
         drop(self.alerts.leave());
         self.status.forget_alerts();
     }
 
     /// Takes over the state of a replaced group: its series end unless these rules keep writing them.
-    pub(crate) fn inherit(&mut self, left: GroupMemory) {
+    pub(crate) fn inherit(&mut self, former: GroupMemory) {
         let is_named_here = |labels: &LabelSet| self.group.rules.iter().any(|rule| is_named_by(rule, labels));
-        let (named_here, of_removed_rules) = left.series.into_iter().partition(is_named_here);
+        let (named_here, of_removed_rules) = former.series.into_iter().partition(is_named_here);
         // A removed rule may have moved to another group.
         self.endings.end_removed(of_removed_rules, Vec::new());
         self.inherited = named_here;
-        self.alerts.inherit(left.alerts);
+        self.alerts.inherit(former.alerts);
     }
 
     /// Returns the state for the group's next worker.
     pub(crate) fn leave(&mut self) -> GroupMemory {
         let inherited = std::mem::take(&mut self.inherited);
-        let series = self.previous.iter_mut().flat_map(HashSet::drain).chain(inherited).collect();
+        let series = self.open_series.iter_mut().flat_map(HashSet::drain).chain(inherited).collect();
         GroupMemory { series, alerts: self.alerts.leave() }
     }
 
@@ -131,7 +133,7 @@ impl GroupEvaluator {
         let mut reservation = self.memory.query_for(ReaderClass::Rule, u64::MAX, None).empty();
         for (position, series) in self.alerts.begin(epoch, &mut reservation).await? {
             match position {
-                Some(index) => self.previous[index].extend(series),
+                Some(index) => self.open_series[index].extend(series),
                 None => self.inherited.extend(series),
             }
         }
@@ -139,10 +141,10 @@ impl GroupEvaluator {
     }
 
     /// Ends the series of a group whose rules are gone, and lets its alerts expire. Returns whether [`Self::drop_expired`] must follow.
-    pub(crate) async fn end_all(&mut self, left: GroupMemory) -> bool {
-        self.endings.end_removed(left.series, self.unlisted.clone());
+    pub(crate) async fn end_all(&mut self, former: GroupMemory) -> bool {
+        self.endings.end_removed(former.series, self.rules_to_look_up.clone());
         self.status.forget_alerts();
-        self.alerts.retire(left.alerts).await
+        self.alerts.retire(former.alerts).await
     }
 
     /// Waits until the alerts of the removed group have expired, and deletes them.
@@ -151,15 +153,16 @@ impl GroupEvaluator {
     }
 
     /// Ends the series of earlier workers and rulers that an evaluation did not write. Those of a rule that `failed` stay, as its own do.
-    async fn end_former(&mut self, failed: &[&RuleConfig], slot_ms: TimestampMs) {
+    async fn end_former_series(&mut self, failed: &[&RuleConfig], slot_ms: TimestampMs) {
         let rules = &self.group.rules;
+        // Series are looked up by the name of their rule, so all rules of that name must have run.
         let has_run = |index: &mut usize| failed.iter().all(|rule| rule.name() != rules[*index].name());
-        let unlisted = self.unlisted.extract_if(.., has_run).collect();
-        self.endings.end_vanished(unlisted, slot_ms);
+        let rules_to_look_up = self.rules_to_look_up.extract_if(.., has_run).collect();
+        self.endings.end_vanished(rules_to_look_up, slot_ms);
         let mut vanished = HashSet::new();
         for labels in self.inherited.extract_if(|labels| !failed.iter().any(|rule| is_named_by(rule, labels)))
         {
-            if !self.previous.iter().any(|written| written.contains(&labels)) {
+            if !self.open_series.iter().any(|written| written.contains(&labels)) {
                 vanished.insert(labels);
             }
         }
@@ -189,7 +192,7 @@ impl GroupEvaluator {
             }
         }
         let failed: Vec<&RuleConfig> = totals.failed.iter().map(|index| &group.rules[*index]).collect();
-        self.end_former(&failed, slot_ms).await;
+        self.end_former_series(&failed, slot_ms).await;
         match self.alerts.commit_slots(slot_ms).await {
             Ok(()) => {}
             Err(RulerError::Deposed) => return EvaluationEnd::Stopped,

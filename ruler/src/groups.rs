@@ -29,7 +29,7 @@ use crate::recorder::GroupRecorder;
 use crate::schedule::GroupSchedule;
 use crate::senders::AlertSenders;
 use crate::status::{GroupStatus, SharedStatus};
-use crate::worker::{GroupWorker, WorkerLife};
+use crate::worker::{GroupWorker, WorkerSignals};
 use crate::{AlertSettings, RulerConfig};
 
 /// The dependencies that all workers share.
@@ -78,23 +78,24 @@ struct RunningGroup {
     worker: Option<RetireSignal>,
 }
 
-/// Ends a worker. If the caller keeps `left`, it takes over the worker's state; otherwise the worker ends its series itself.
+/// Ends a worker. If the caller keeps `memory`, it takes over the worker's state; otherwise the worker ends its series itself.
 struct RetireSignal {
     token: CancellationToken,
-    left: oneshot::Receiver<GroupMemory>,
+    memory: oneshot::Receiver<GroupMemory>,
 }
 
 impl RetireSignal {
     /// Ends the worker, and the series that it wrote.
     fn end(self) {
-        drop(self.left);
+        // The receiver goes first, so that the worker cannot hand its state to it.
+        drop(self.memory);
         self.token.cancel();
     }
 
     /// Ends the worker, and hands its state over to a successor.
     fn hand_over(self) -> oneshot::Receiver<GroupMemory> {
         self.token.cancel();
-        self.left
+        self.memory
     }
 }
 
@@ -146,15 +147,16 @@ impl GroupWorkers {
         for upload in rules.uploads.values_mut() {
             upload.group = resolve_upload(&upload.file, &config);
         }
-        (rules.config, rules.files) = (config, files);
-        self.apply(&mut rules);
+        rules.config = config;
+        rules.files = files;
+        self.reconcile(&mut rules);
     }
 
     /// Replaces the rules from resources. Must be called within a tokio runtime.
     pub(crate) fn set_resources(&self, resources: Arc<[NamedFile]>) {
         let mut rules = self.rules.lock();
         rules.resources = resources;
-        self.apply(&mut rules);
+        self.reconcile(&mut rules);
     }
 
     /// Adds or replaces uploaded groups, and removes those without a file. Must be called within a tokio runtime.
@@ -166,13 +168,14 @@ impl GroupWorkers {
                 None => rules.uploads.remove(&key),
             };
         }
-        self.apply(&mut rules);
+        self.reconcile(&mut rules);
     }
 
     /// Starts and ends workers to match the configured rules.
-    fn apply(&self, rules: &mut RunningRules) {
-        let known = std::mem::take(&mut rules.running).into_iter();
-        let mut known: BTreeMap<String, RunningGroup> = known.map(|old| (old.group.lease(), old)).collect();
+    fn reconcile(&self, rules: &mut RunningRules) {
+        let old_groups = std::mem::take(&mut rules.running).into_iter();
+        let mut old_groups: BTreeMap<String, RunningGroup> =
+            old_groups.map(|old| (old.group.lease(), old)).collect();
         let files = rules.files.iter().chain(&*rules.resources);
         let uploads = rules.uploads.values().map(|upload| Arc::clone(&upload.group));
         let groups: Arc<[_]> =
@@ -180,23 +183,23 @@ impl GroupWorkers {
         // Before any worker starts, since workers look for other groups.
         self.ports.configured.set(Arc::clone(&groups));
         for group in groups.iter().cloned() {
-            let running = match known.remove(&group.lease()) {
+            let running = match old_groups.remove(&group.lease()) {
                 Some(old) if old.group == group => RunningGroup { group, ..old },
-                old => self.begin(group, old.and_then(|old| old.worker), &rules.config),
+                old => self.start_group(group, old.and_then(|old| old.worker), &rules.config),
             };
             rules.running.push(running);
         }
-        for (lease, gone) in known {
+        for (lease, removed) in old_groups {
             info!(lease, "rule group removed");
-            self.ports.metrics.forget(&gone.group);
-            if let Some(worker) = gone.worker {
+            self.ports.metrics.forget(&removed.group);
+            if let Some(worker) = removed.worker {
                 worker.end();
             }
         }
     }
 
     /// Starts the worker of a new group, and ends the one of the group that it replaces.
-    fn begin(
+    fn start_group(
         &self,
         group: Arc<LoadedGroup>,
         former: Option<RetireSignal>,
@@ -204,12 +207,26 @@ impl GroupWorkers {
     ) -> RunningGroup {
         let status = SharedStatus::new(&group);
         if group.rules.is_empty() {
-            former.into_iter().for_each(RetireSignal::end);
+            if let Some(former) = former {
+                former.end();
+            }
             self.ports.metrics.forget(&group);
             return RunningGroup { group, status, worker: None };
         }
         let former = former.map(RetireSignal::hand_over);
-        let WorkerPorts { context, tenants, .. } = &self.ports;
+        let context = &self.ports.context;
+        self.warn_of_pitfalls(&group, config);
+        let token = CancellationToken::new();
+        let (successor, memory) = oneshot::channel();
+        let signals =
+            WorkerSignals { shutdown: context.shutdown(), retired: token.clone(), former, successor };
+        let worker = self.build_worker(&group, &status, config);
+        context.spawn(format!("rule group {}", group.key()), worker.run(signals));
+        RunningGroup { group, status, worker: Some(RetireSignal { token, memory }) }
+    }
+
+    /// Logs what is valid in a group, but probably does not do what its author meant.
+    fn warn_of_pitfalls(&self, group: &LoadedGroup, config: &RulerConfig) {
         if group.reads.scope.is_none() && group.reads.partial_response.is_some() {
             warn!(
                 file = group.file,
@@ -217,20 +234,19 @@ impl GroupWorkers {
                 "partial_response_strategy does not make rules read other clusters: set scope to all or own"
             );
         }
-        if let Some(tenants) = tenants.as_ref().filter(|_| group.owner.is_none()) {
+        if let Some(tenants) = self.ports.tenants.as_ref().filter(|_| group.owner.is_none()) {
             for warning in crate::unsafe_joins(&group.rules, config.syntax.parser, tenants.borrow().label()) {
                 warn!(file = group.file, group = group.name, warning, "a tenant can make a rule fail");
             }
         }
-        let token = CancellationToken::new();
-        let (send_alerts, left) = oneshot::channel();
-        let life = WorkerLife { shutdown: context.shutdown(), retired: token.clone(), former, send_alerts };
-        let worker = self.worker(&group, &status, config);
-        context.spawn(format!("rule group {}", group.key()), worker.run(life));
-        RunningGroup { group, status, worker: Some(RetireSignal { token, left }) }
     }
 
-    fn worker(&self, group: &Arc<LoadedGroup>, status: &SharedStatus, config: &RulerConfig) -> GroupWorker {
+    fn build_worker(
+        &self,
+        group: &Arc<LoadedGroup>,
+        status: &SharedStatus,
+        config: &RulerConfig,
+    ) -> GroupWorker {
         let WorkerPorts { context, session, appender, metrics, senders, gaps, tenants, former_rules, .. } =
             &self.ports;
         let queriers = LiveQueriers {

@@ -11,6 +11,10 @@
 //!    `notices`, `senders`); meanwhile evaluate the recording rules at slots that were missed (`catch_up`), and show `late_input`;
 //! 3. when the lease or the membership is lost, or another ruler should have it, stop, forget the last results, and start over.
 //!
+//! A *slot* is a time at which a group is due, and has nothing to do with the hash slots of series. It is *current* if it is evaluated
+//! then, and *missed* otherwise. A *notice* is one alert as an Alertmanager gets it, with the time at which it ends unless it is sent again.
+//! Begin reading at `worker`, and go on to `group` and `alerting`.
+//!
 //! Beside the groups, `checks` notices rules that stall or fail and gaps in the data (`gaps`), and `outage` sends Norn's alarms.
 //! [`RuleTester`] runs the same steps over samples in memory, for tests of rules. [`BackfillRule`] lends them to `norn backfill`.
 //!

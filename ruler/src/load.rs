@@ -208,14 +208,14 @@ pub(crate) fn resolve(file: &NamedFile, config: &RulerConfig) -> impl Iterator<I
 }
 
 /// Returns a rule with the labels of its group. Its position is dropped, so adding a comment above it changes nothing.
-fn with_labels(rule: &RuleConfig, of_group: &BTreeMap<String, String>) -> RuleConfig {
+fn with_labels(rule: &RuleConfig, group_labels: &BTreeMap<String, String>) -> RuleConfig {
     let mut rule = rule.clone();
     let (labels, position) = match &mut rule {
         RuleConfig::Recording(rule) => (&mut rule.labels, &mut rule.position),
         RuleConfig::Alerting(rule) => (&mut rule.labels, &mut rule.position),
     };
     *position = TextPosition::default();
-    for (name, value) in of_group {
+    for (name, value) in group_labels {
         labels.entry(name.clone()).or_insert_with(|| value.clone());
     }
     rule

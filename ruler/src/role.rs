@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use access::FollowedTenants;
+use access::NamespaceOwner;
 use operator::OperatorFollower;
 use parking_lot::Mutex;
 use proto::connect::MESSAGE_BYTES_MAX;
@@ -32,7 +33,7 @@ pub struct RulerRole {
     senders: Arc<AlertSenders>,
     alertmanagers: AlertmanagerAccess,
     /// The rule files that were read before the start.
-    first: Mutex<Option<RuleFiles>>,
+    initial_files: Mutex<Option<RuleFiles>>,
     sources: RuleSources,
 }
 
@@ -88,15 +89,16 @@ impl RulerRole {
         sources: RuleSources,
         memory: Arc<MemoryPool>,
     ) -> Result<Self, RulerError> {
-        let first = service::blocking(|| RuleFiles::read(config)).await;
-        let first = first.map_err(|_| RulerError::Worker("reading rule files"))??;
+        let initial_files = service::blocking(|| RuleFiles::read(config)).await;
+        let initial_files = initial_files.map_err(|_| RulerError::Worker("reading rule files"))??;
         let metrics = RulerMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
-        let counts = SendersMetrics::default();
-        context.metrics().register(|registry| counts.register(registry));
-        let capacity = first.config.alerts.queue_capacity;
+        let sender_metrics = SendersMetrics::default();
+        context.metrics().register(|registry| sender_metrics.register(registry));
+        let capacity = initial_files.config.alerts.queue_capacity;
         let dialer = alertmanagers.dialer.clone();
-        let senders = AlertSenders::new(context.clone(), Arc::clone(&session), counts, capacity, dialer);
+        let senders =
+            AlertSenders::new(context.clone(), Arc::clone(&session), sender_metrics, capacity, dialer);
         let configured = ConfiguredGroups::default();
         let ports = WorkerPorts {
             context: context.clone(),
@@ -108,13 +110,17 @@ impl RulerRole {
             memory,
             tenants: sources.tenants.clone(),
             former_rules: Arc::new(FormerRules::new(configured.clone())),
-            catch_up: CatchUpPorts::new(appenders.late, configured.clone(), first.config.catch_up_max_age),
+            catch_up: CatchUpPorts::new(
+                appenders.late,
+                configured.clone(),
+                initial_files.config.catch_up_max_age,
+            ),
             configured,
         };
-        let groups = Arc::new(GroupWorkers::new(ports, first.config.clone()));
+        let groups = Arc::new(GroupWorkers::new(ports, initial_files.config.clone()));
         let context = context.clone();
-        let first = Mutex::new(Some(first));
-        Ok(Self { context, groups, senders, alertmanagers, first, sources })
+        let initial_files = Mutex::new(Some(initial_files));
+        Ok(Self { context, groups, senders, alertmanagers, initial_files, sources })
     }
 
     /// Returns the service that reports the rules to queriers.
@@ -132,10 +138,11 @@ impl RulerRole {
     pub fn start(&self) {
         self.context
             .spawn("alertmanagers", Arc::clone(&self.senders).run(self.alertmanagers.clusters.clone()));
-        if let Some(first) = self.first.lock().take() {
-            self.replace(first);
+        if let Some(initial_files) = self.initial_files.lock().take() {
+            self.replace(initial_files);
         }
-        let (groups, shutdown) = (Arc::clone(&self.groups), self.context.shutdown());
+        let groups = Arc::clone(&self.groups);
+        let shutdown = self.context.shutdown();
         self.context.spawn("ruler's alarms", async move {
             shutdown
                 .run_until_cancelled(futures::future::join(checks::run(&groups), outage::run(&groups)))
@@ -156,16 +163,17 @@ impl RulerRole {
                 shutdown.run_until_cancelled(following).await.transpose().map(drop)
             });
         }
-        let Some(operator) = self.sources.operator.clone() else { return };
+        if let Some(operator) = self.sources.operator.clone() {
+            self.follow_resources(operator);
+        }
+    }
+
+    /// Spawns the worker that keeps the groups in line with the `PrometheusRule`s.
+    fn follow_resources(&self, operator: OperatorFollower) {
         let rules = watch::Sender::<Arc<[NamedFile]>>::new(Arc::from([]));
         let mut seen = rules.subscribe();
         let groups = Arc::clone(&self.groups);
         let shutdown = self.context.shutdown();
-        let read =
-            |name: &str, text: &str, owner| match parse_rules(Path::new(name), text, RuleSyntax::default()) {
-                Ok(file) => Ok(NamedFile { name: name.to_owned(), file, owner }),
-                Err(errors) => Err(errors.join("; ")),
-            };
         let follow = async move {
             while seen.changed().await.is_ok() {
                 let resources = seen.borrow_and_update().clone();
@@ -173,7 +181,7 @@ impl RulerRole {
             }
         };
         self.context.spawn("operator's rules", async move {
-            let both = async { tokio::join!(Box::pin(operator.run_rules(read, rules)), follow) };
+            let both = async { tokio::join!(Box::pin(operator.run_rules(parse_resource, rules)), follow) };
             shutdown.run_until_cancelled(both).await;
             Ok::<(), RulerError>(())
         });
@@ -190,11 +198,17 @@ impl RulerRole {
             warn!(pattern = %pattern.display(), "no rule file matches");
         }
         for file in &rules.files {
-            file.file
-                .warnings
-                .iter()
-                .for_each(|warning| warn!(file = file.name, warning, "warning in a rule file"));
+            for warning in &file.file.warnings {
+                warn!(file = file.name, warning, "warning in a rule file");
+            }
         }
         self.groups.set_files(rules.config, rules.files);
     }
+}
+
+/// Reads the rules of a `PrometheusRule`, or returns all their errors in one line.
+fn parse_resource(name: &str, text: &str, owner: Option<NamespaceOwner>) -> Result<NamedFile, String> {
+    let file =
+        parse_rules(Path::new(name), text, RuleSyntax::default()).map_err(|errors| errors.join("; "))?;
+    Ok(NamedFile { name: name.to_owned(), file, owner })
 }

@@ -254,7 +254,7 @@ impl SharedStatus {
     }
 
     /// Notes that this process need not evaluate the group now.
-    pub(crate) fn excuse(&self) {
+    pub(crate) fn reset_stall_timer(&self) {
         self.0.lock().answered_at = Instant::now();
     }
 

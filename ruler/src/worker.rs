@@ -46,7 +46,7 @@ struct GroupLease {
 }
 
 /// The signals that start and end a worker, apart from its group's lease.
-pub(crate) struct WorkerLife {
+pub(crate) struct WorkerSignals {
     /// The process stops: others take the group over.
     pub(crate) shutdown: CancellationToken,
     /// The group is gone, or replaced by a changed one.
@@ -54,14 +54,14 @@ pub(crate) struct WorkerLife {
     /// The state of the replaced group, sent once its worker has ended.
     pub(crate) former: Option<oneshot::Receiver<GroupMemory>>,
     /// Passes this worker's state to a successor; without a receiver, its series end.
-    pub(crate) send_alerts: oneshot::Sender<GroupMemory>,
+    pub(crate) successor: oneshot::Sender<GroupMemory>,
 }
 
 impl GroupWorker {
     /// Runs until shutdown, or until the group is retired. An evaluation in progress is dropped then.
-    pub(crate) async fn run(mut self, life: WorkerLife) -> Result<(), Infallible> {
-        let WorkerLife { shutdown, retired, former, send_alerts } = life;
-        // Also if this worker is retired already, so that it passes the state on. One that ended without sending its state left nothing.
+    pub(crate) async fn run(mut self, signals: WorkerSignals) -> Result<(), Infallible> {
+        let WorkerSignals { shutdown, retired, former, successor } = signals;
+        // Even a worker that is retired already waits for the former one, since it must pass that state on.
         if let Some(former) = former {
             self.evaluator.inherit(former.await.unwrap_or_default());
         }
@@ -75,21 +75,24 @@ impl GroupWorker {
             self.evaluator.metrics.held.dec();
             self.evaluator.status.set_held(false);
         }
-        if was_retired && let Err(left) = send_alerts.send(self.evaluator.leave()) {
-            let end = async {
-                let has_alerts = self.evaluator.end_all(left).await;
-                self.give_up().await;
-                if has_alerts {
-                    self.evaluator.drop_expired().await;
-                }
-            };
-            shutdown.run_until_cancelled(end).await;
+        // Without a successor that takes the state, the group was removed rather than edited.
+        if was_retired && let Err(memory) = successor.send(self.evaluator.leave()) {
+            shutdown.run_until_cancelled(self.end_removed_group(memory)).await;
         }
         Ok(())
     }
 
+    async fn end_removed_group(&mut self, memory: GroupMemory) {
+        let has_alerts = self.evaluator.end_all(memory).await;
+        // The lease is not kept while the alerts expire, since a ruler that has not reloaded yet may still want the group.
+        self.give_back_if_held().await;
+        if has_alerts {
+            self.evaluator.drop_expired().await;
+        }
+    }
+
     /// Gives the lease back if it is held here.
-    async fn give_up(&self) {
+    async fn give_back_if_held(&self) {
         let session = &self.evaluator.session;
         let Some(membership) = session.membership() else { return };
         if let GroupAssignment::Hold(epoch) | GroupAssignment::GiveBack(epoch) =
@@ -102,7 +105,7 @@ impl GroupWorker {
     async fn follow_assignments(&mut self) {
         self.evaluator.session.wait_joined().await;
         loop {
-            let held = self.take().await;
+            let held = self.wait_until_held().await;
             self.evaluator.metrics.held.inc();
             self.evaluator.status.set_held(true);
             info!(lease = self.lease, "evaluating a rule group");
@@ -115,7 +118,7 @@ impl GroupWorker {
     }
 
     /// Waits until this ruler holds the group, and the local control state shows it.
-    async fn take(&self) -> GroupLease {
+    async fn wait_until_held(&self) -> GroupLease {
         let session = &self.evaluator.session;
         let mut states = session.watch();
         let mut left_over_among = Vec::new();
@@ -127,12 +130,12 @@ impl GroupWorker {
             match self.assignment_of(&session.state(), membership, &left_over_among) {
                 GroupAssignment::Hold(epoch) => return GroupLease { membership, epoch, left_over_among },
                 GroupAssignment::GiveBack(epoch) => self.give_back(epoch).await,
-                GroupAssignment::Take => self.try_take().await,
+                GroupAssignment::Take => self.request_lease().await,
                 GroupAssignment::TakeLater => {
                     let taken = states.wait_for(|state| !self.is_left_over(state, membership));
                     if tokio::time::timeout(TAKE_LATER_GRACE, taken).await.is_err() {
                         left_over_among = live_rulers(&session.state());
-                        self.try_take().await;
+                        self.request_lease().await;
                     }
                 }
                 GroupAssignment::Wait => {
@@ -160,7 +163,7 @@ impl GroupWorker {
     }
 
     /// Asks for the lease; the control state shows afterwards whether it was given.
-    async fn try_take(&self) {
+    async fn request_lease(&self) {
         if let Err(error) = self.evaluator.session.take_lease(&self.lease).await {
             info!(lease = self.lease, error = chain(&error), "cannot acquire the lease of a rule group");
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -216,7 +219,7 @@ impl GroupWorker {
     async fn evaluate_slots(&mut self, held: &GroupLease, backlog: &SharedBacklog) {
         let mut slot_ms = backlog.borrow().first_ms();
         loop {
-            let due = tokio::select! {
+            let (due_ms, missed) = tokio::select! {
                 due = wait_for_slot(self.schedule, slot_ms) => due,
                 give_back = self.until_not_held(held) => {
                     if let Some(epoch) = give_back {
@@ -225,7 +228,6 @@ impl GroupWorker {
                     return;
                 }
             };
-            let (due_ms, missed) = due;
             let began = tokio::time::Instant::now();
             // The group is not given back meanwhile, since its next holder would begin after this slot.
             tokio::time::sleep(self.schedule.time_to_scrapes(due_ms, TimestampMs::now())).await;
@@ -243,13 +245,14 @@ impl GroupWorker {
     /// Returns `None` once another ruler has the lease, or the lease's epoch once it should be given back.
     async fn until_not_held(&self, held: &GroupLease) -> Option<Epoch> {
         let mut states = self.evaluator.session.watch();
-        let not_held = |state: &ControlState| {
-            !matches!(
-                self.assignment_of(state, held.membership, &held.left_over_among),
-                GroupAssignment::Hold(_)
-            )
-        };
-        let state = states.wait_for(|state| not_held(state)).await;
+        let state = states
+            .wait_for(|state| {
+                !matches!(
+                    self.assignment_of(state, held.membership, &held.left_over_among),
+                    GroupAssignment::Hold(_)
+                )
+            })
+            .await;
         match state.map(|state| self.assignment_of(&state, held.membership, &held.left_over_among)) {
             Ok(GroupAssignment::GiveBack(epoch)) => Some(epoch),
             _ => None,

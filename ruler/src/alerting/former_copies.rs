@@ -32,7 +32,7 @@ struct CopyRemoval {
 impl GroupAlerts {
     /// Begins to remove the copies of a rule's alerts, once under each lease. The rule's own must be committed.
     pub(super) fn remove_former_copies(&mut self, id: RuleId, name: RuleId, memory: &SharedMemory) {
-        if !self.left.is_in_state || !self.left.checked_for_copies.insert(id) {
+        if !self.held.is_in_state || !self.held.checked_for_copies.insert(id) {
             return;
         }
         let removal = CopyRemoval {

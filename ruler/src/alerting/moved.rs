@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::namesakes::{FORMER_NAMESAKES_MAX, list_alerting, list_ids, make_id, match_stored_ids};
-use super::{GroupAlerts, LeftAlerts, commit_error};
+use super::{GroupAlerts, HeldAlerts, commit_error};
 use crate::RulerError;
 use crate::load::{ConfiguredGroups, LoadedGroup};
 use crate::notices::SharedMemory;
@@ -156,7 +156,7 @@ impl GroupAlerts {
         memory: &SharedMemory,
         found: &[FoundAlert],
     ) {
-        if !self.left.is_in_state {
+        if !self.held.is_in_state {
             return;
         }
         for former in self.former.find(name, &self.session).await {
@@ -165,7 +165,7 @@ impl GroupAlerts {
                 continue;
             }
             // The other rule may only share the name, or be another tenant's. Then only alerts that this one has found are its own.
-            let source = self.source(id);
+            let source = self.link_to(id);
             let is_same_rule = self.group.owner.is_none()
                 && expression_of(&source).is_some_and(|own| expression_of(&former.state.source) == Some(own));
             let present: HashSet<&LabelSet> = found.iter().map(|alert| &alert.labels).collect();
@@ -178,9 +178,9 @@ impl GroupAlerts {
     }
 
     /// Gives the alerts of removed rules an end; the next commit of slots updates the alert state.
-    pub(super) fn expire_gone(&self) {
+    pub(super) fn expire_removed_rules(&self) {
         let can_expire =
-            self.left.is_in_state && self.session.state().level >= ClusterLevel::HEARTBEAT_LIFETIME;
+            self.held.is_in_state && self.session.state().level >= ClusterLevel::HEARTBEAT_LIFETIME;
         let end_ms = TimestampMs::now() + self.expiry_delay_ms();
         for (_, memory) in self.list_removed_rules() {
             if can_expire { memory.lock().expire_at(end_ms) } else { memory.lock().clear() }
@@ -192,12 +192,13 @@ impl GroupAlerts {
     }
 
     fn list_removed_rules(&self) -> Vec<(RuleId, SharedMemory)> {
-        let gone = self.left.memories.iter().filter(|(id, _)| !self.rules.values().any(|known| known == *id));
+        let gone =
+            self.held.memories.iter().filter(|(id, _)| !self.rule_ids.values().any(|known| known == *id));
         gone.map(|(id, memory)| (*id, Arc::clone(memory))).collect()
     }
 
     /// Commits the ends of removed rules' alerts, and removes those that have passed.
-    pub(super) async fn commit_gone(&mut self, slot_ms: TimestampMs) -> Result<(), RulerError> {
+    pub(super) async fn commit_removed_rules(&mut self, slot_ms: TimestampMs) -> Result<(), RulerError> {
         for (id, memory) in self.list_removed_rules() {
             let has_expired = memory.lock().has_expired(TimestampMs::now());
             if has_expired {
@@ -211,20 +212,20 @@ impl GroupAlerts {
                     let command = AlertCommand::Change { right: self.right(), rules: vec![change] };
                     self.session.change_alerts(&command).await.map_err(commit_error)?;
                 }
-                None => drop(self.left.memories.remove(&id)),
+                None => drop(self.held.memories.remove(&id)),
             }
         }
         Ok(())
     }
 
     /// Lets the alerts of a removed group expire. Returns whether the group stays in the alert state, for [`GroupAlerts::drop_expired`].
-    pub(crate) async fn retire(&mut self, left: LeftAlerts) -> bool {
-        if left.epoch.is_none() || !self.has_alert_state() {
+    pub(crate) async fn retire(&mut self, held: HeldAlerts) -> bool {
+        if held.epoch.is_none() || !self.has_alert_state() {
             return false;
         }
-        self.left = left;
-        self.rules.clear();
-        self.expire_gone();
+        self.held = held;
+        self.rule_ids.clear();
+        self.expire_removed_rules();
         let stays = self.commit_retirement().await.unwrap_or_else(|error| {
             warn!(
                 group = self.group.name,
@@ -233,13 +234,13 @@ impl GroupAlerts {
             );
             true
         });
-        self.left = LeftAlerts::default();
+        self.held = HeldAlerts::default();
         stays
     }
 
     async fn commit_retirement(&mut self) -> Result<bool, RulerError> {
-        self.commit_gone(TimestampMs::now()).await?;
-        if !self.left.memories.is_empty() {
+        self.commit_removed_rules(TimestampMs::now()).await?;
+        if !self.held.memories.is_empty() {
             return Ok(true);
         }
         // A group that was begun before the level rose may be in the state only for its progress, or not at all.
@@ -287,7 +288,7 @@ impl GroupAlerts {
         }
         while let Some(mut memory) = memories.pop() {
             memory.clear();
-            self.tell_ends(&Arc::new(Mutex::new(memory))).await?;
+            self.report_ends(&Arc::new(Mutex::new(memory))).await?;
         }
         self.session.change_alerts(&AlertCommand::Drop { right }).await
     }

@@ -94,10 +94,10 @@ impl SlotFiller {
             self.previous.as_ref().filter(|previous| previous.slot_ms + group.interval_ms == slot_ms);
         let before = match previous {
             Some(previous) => &previous.series,
-            None => &self.stored_at(time_ms - group.interval_ms).await?,
+            None => &self.list_stored(time_ms - group.interval_ms).await?,
         };
         let lacking = previous.filter(|_| group.reads_own_history()).map(|previous| previous.lacking.clone());
-        let series = self.stored_at(time_ms).await?;
+        let series = self.list_stored(time_ms).await?;
         // A group that had no series before either, as one of `absent()` usually has, leaves no trace of its evaluations.
         let is_still_empty = slot_ms <= self.uncommitted_ms
             && before.is_empty()
@@ -120,28 +120,42 @@ impl SlotFiller {
                 slot.lacking.insert(name.to_owned());
                 outcome = outcome.and(Err(RulerError::Uncertain(format!("rule {name}: {}", chain(&error)))));
             }
-            // A later rule of the same name may still write a series.
-            let later = recorded_names(&group.rules[run.end..]);
-            let mut complete = recorded_names(&group.rules[run.clone()]);
-            complete.retain(|name| !later.contains(name) && !slot.skipped.contains(*name));
-            let ended = markers(
-                before.difference(&slot.series).filter(|labels| complete.contains(labels.metric_name())),
-            );
-            self.store(ended, time_ms).await?;
+            self.end_vanished(run.clone(), before, &slot).await?;
         }
         if next == NextSlot::Stored {
-            // The next slot was evaluated without knowing the series of this one.
-            let next_ms = time_ms + group.interval_ms;
-            let continued = self.stored_at(next_ms).await?;
-            let ended = markers(
-                slot.series
-                    .difference(&continued)
-                    .filter(|labels| !slot.skipped.contains(labels.metric_name())),
-            );
-            self.store(ended, next_ms).await?;
+            self.end_at_next_slot(&slot).await?;
         }
         self.previous = (next == NextSlot::Missed).then_some(slot);
         outcome
+    }
+
+    /// Ends the series of a run of rules that the slot `before` had, and this one lacks.
+    async fn end_vanished(
+        &self,
+        run: Range<usize>,
+        before: &HashSet<LabelSet>,
+        slot: &SlotResults,
+    ) -> Result<(), RulerError> {
+        let group = &self.recorder.group;
+        // A later rule of the same name may still write a series.
+        let later_names = recorded_names(&group.rules[run.end..]);
+        let mut complete_names = recorded_names(&group.rules[run]);
+        complete_names.retain(|name| !later_names.contains(name) && !slot.skipped.contains(*name));
+        let ended = to_markers(
+            before.difference(&slot.series).filter(|labels| complete_names.contains(labels.metric_name())),
+        );
+        self.store(ended, slot.slot_ms - group.query_offset_ms).await.map(drop)
+    }
+
+    /// Ends the series of the last missed slot that the next one lacks. That one was evaluated without knowing of them.
+    async fn end_at_next_slot(&self, slot: &SlotResults) -> Result<(), RulerError> {
+        let group = &self.recorder.group;
+        let next_ms = slot.slot_ms - group.query_offset_ms + group.interval_ms;
+        let continued = self.list_stored(next_ms).await?;
+        let ended = to_markers(
+            slot.series.difference(&continued).filter(|labels| !slot.skipped.contains(labels.metric_name())),
+        );
+        self.store(ended, next_ms).await.map(drop)
     }
 
     /// Stores the results of a run of independent rules that a slot lacks, and adds them to it. Returns the errors, each with the
@@ -203,14 +217,15 @@ impl SlotFiller {
     ) -> Result<RuleSeries, RulerError> {
         let mut missing = self.evaluate(rule, time_ms, reservation).await?;
         let shared = missing.extract_if(.., |(labels, _)| slot.series.contains(labels)).count();
-        // An evaluation a moment earlier or later chose other series, as `topk` may. Both together would be wrong.
         let stored = slot.series.iter().filter(|labels| labels.metric_name() == rule.record).count();
+        // Stored series that this result lacks are no contradiction if another rule of the same name may have written them.
         if missing.is_empty() || stored == shared || self.count_rules_named(&rule.record) > 1 {
             Ok(missing)
         } else if slot.was_evaluated && stored >= shared + missing.len() {
             // The stored result is as whole as this one.
             Ok(Vec::new())
         } else {
+            // An evaluation a moment earlier or later chose other series, as `topk` may. Both together would be wrong.
             Err(RulerError::Uncertain("a result with other series is stored".to_owned()))
         }
     }
@@ -252,7 +267,7 @@ impl SlotFiller {
         self.has_added.fetch_or(outcome.accepted > 0, Ordering::Relaxed);
         if outcome.conflicting > 0 {
             // The gap in the rule's input has ended these series at this very time.
-            let stored = self.stored_at(time_ms).await?;
+            let stored = self.list_stored(time_ms).await?;
             missing.retain(|(labels, _)| !stored.contains(labels));
             let shifted = self.store(missing, time_ms + AFTER_MARKER_MS).await?;
             self.has_added.fetch_or(shifted.accepted > 0, Ordering::Relaxed);
@@ -270,7 +285,7 @@ impl SlotFiller {
         }
     }
 
-    async fn stored_at(&self, time_ms: TimestampMs) -> Result<HashSet<LabelSet>, RulerError> {
+    async fn list_stored(&self, time_ms: TimestampMs) -> Result<HashSet<LabelSet>, RulerError> {
         let _permit = self.ports.query_permits.acquire().await.expect("nothing closes the semaphore");
         let stored = self.queriers.list_stored(&self.recorder.group, time_ms).await?;
         // The set counts by the allocator's figure from now on. It is kept only if there is room for its staleness markers too.
@@ -294,6 +309,6 @@ fn recorded_names(rules: &[RuleConfig]) -> BTreeSet<&str> {
     rules.iter().filter(|rule| matches!(rule, RuleConfig::Recording(_))).map(RuleConfig::name).collect()
 }
 
-fn markers<'a>(series: impl Iterator<Item = &'a LabelSet>) -> RuleSeries {
+fn to_markers<'a>(series: impl Iterator<Item = &'a LabelSet>) -> RuleSeries {
     series.map(|labels| (labels.clone(), SampleValue::Float(stale_nan()))).collect()
 }

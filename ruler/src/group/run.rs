@@ -137,18 +137,19 @@ impl GroupEvaluator {
         let external = session::external_labels(&self.session.state());
         let goes_on =
             |labels: &LabelSet| returned.contains(labels) || returned.contains(&external.canonical(labels));
-        let vanished = self.previous[index].iter().filter(|labels| !goes_on(labels));
+        let vanished = self.open_series[index].iter().filter(|labels| !goes_on(labels));
         let markers = vanished.map(|labels| (labels.clone(), SampleValue::Float(stale_nan()))).collect();
         // Series are remembered from before they are stored until their markers are, so they are ended even after an
         // interruption.
-        self.previous[index].extend(returned.iter().cloned());
+        self.open_series[index].extend(returned.iter().cloned());
         Ok(RuleWrite { series, markers, returned, reservation })
     }
 
     /// Reserves the memory for a rule's result. A refusal leaves its series and alerts as they are.
     fn reserve_memory(&self, index: usize, result: &[QuerySample]) -> Result<MemoryReservation, RulerError> {
         let alerts_max = alerts::RuleOptions { limit: self.group.limit, ..Default::default() }.alerts_max();
-        let bytes = estimate_bytes(&self.group.rules[index], result, self.previous[index].len(), alerts_max);
+        let bytes =
+            estimate_bytes(&self.group.rules[index], result, self.open_series[index].len(), alerts_max);
         let mut reservation = self.memory.query_for(ReaderClass::Rule, u64::MAX, None).empty();
         // Growing by nothing is never refused, so an empty result frees the rule's state however full the process is.
         reservation.grow(bytes).map_err(|source| RulerError::Memory { series: result.len(), source })?;
@@ -187,7 +188,7 @@ impl GroupEvaluator {
         for (progress, stored) in join_all(stores).await {
             let result = stored.and_then(|(returned, outcome)| {
                 let series = returned.len();
-                self.previous[progress.index] = returned;
+                self.open_series[progress.index] = returned;
                 check_series_limits(series, &outcome)
             });
             self.finish_rule(progress, result, slot_ms, totals);
@@ -235,7 +236,7 @@ impl GroupEvaluator {
         totals: &mut SlotTotals,
     ) {
         match &result {
-            // A rule at a limit has run to its end, so `previous` has all its series.
+            // A rule at a limit has run to its end, so `open_series` has all its series.
             Ok(series) | Err(RulerError::SeriesRefused { series, .. }) => totals.samples += series,
             Err(_) => totals.failed.push(index),
         }

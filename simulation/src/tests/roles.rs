@@ -10,7 +10,7 @@ use cluster::{ClusterLevel, MemberRole};
 use config::ValueSources;
 use notifier::{ClusterStore, NotifierConfig, NotifierRole, NotifierSetup};
 use querier::{QuerierConfig, QuerierRole};
-use ruler::{AlertmanagerAccess, RulerAppenders, RulerConfig, RulerRole};
+use ruler::{AlertmanagerAccess, RuleSources, RulerAppenders, RulerConfig, RulerRole};
 use scraper::{Scraper, ScraperConfig};
 use service::ServiceContext;
 use session::{ClusterSession, SessionConfig};
@@ -76,9 +76,16 @@ impl RoleProcess {
         let dialer = self.environment.network.dialer(self.machine);
         let alertmanagers = AlertmanagerAccess { dialer, ..AlertmanagerAccess::default() };
         let memory = storage::MemoryPool::new(u64::MAX);
-        let ruler =
-            RulerRole::build(config, &context, session, appenders, alertmanagers, Default::default(), memory)
-                .await;
+        let ruler = RulerRole::build(
+            config,
+            &context,
+            session,
+            appenders,
+            alertmanagers,
+            RuleSources::default(),
+            memory,
+        )
+        .await;
         let ruler = ruler.expect("the rules are valid");
         self.serve(ruler.grpc_routes());
         ruler.start();
