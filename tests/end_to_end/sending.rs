@@ -122,7 +122,11 @@ async fn a_backlog_survives_restarts_a_lost_disk_and_a_split() {
 async fn two_clusters_that_send_to_each_other_do_not_loop() {
     let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     let port = free_ports(1);
-    let config = configure(far.path(), "west", &[receiver("peer", &format!("127.0.0.1:{port}"), "0s")], "");
+    let [peer, mut filtered] =
+        ["peer", "filtered"].map(|name| receiver(name, &format!("127.0.0.1:{port}"), "0s"));
+    filtered["write_relabel_configs"] =
+        json!([{"source_labels": ["region"], "regex": "east", "action": "drop"}]);
+    let config = configure(far.path(), "west", &[peer, filtered], "");
     let west = NornProcess::standalone(far.path(), free_ports(1), &[&config]).await;
     let config = configure(near.path(), "east", &[receiver("peer", &west.address, "0s")], "");
     let east = NornProcess::standalone(near.path(), port, &[&config]).await;
@@ -136,6 +140,9 @@ async fn two_clusters_that_send_to_each_other_do_not_loop() {
             wait_for_samples(&norn.api(), &times_ms).await;
         }
     }
+    let own = [series("own", &[], vec![(exact_now_ms(), 1.0)])];
+    until("an acknowledgement", async || RemoteWriter::new(&west.address).write(&own).await).await;
+    wait_for_metric(&west.api(), "norn_remote_write_samples_sent_total{remote_name=\"filtered\"} 1").await;
 }
 
 #[tokio::test]
