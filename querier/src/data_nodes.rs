@@ -1,8 +1,8 @@
 //! Sends the requests of a query to the data nodes of the local cluster, which are its ingesters and gateways.
 //!
 //! 1. `plan` says which heads and blocks hold a time range. [`DataNodes::read_plan`] reads all of them at the same time.
-//! 2. `heads` sends one request to each ingester that leads shards. If that fails, `replicas` tries the replicas of each shard.
-//!    `reads` records which one answered.
+//! 2. `heads` sends one request to each ingester that leads shards. If that fails, it tries the replicas of each shard.
+//!    `replicas` gives their order, and `reads` records which one answered.
 //! 3. `blocks` sends one request to each gateway that `owners` chooses, and falls back to the other gateways.
 //! 4. Both use `hedge` to send a second request when the first is slow.
 //!

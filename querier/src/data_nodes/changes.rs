@@ -8,11 +8,12 @@ use model::{ShardId, TimeRange, TimestampMs};
 use proto::connect::Channel;
 use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
-use proto::store::{ChangeMark, ChangesRequest, Consistency, Scope, ShardChanges};
+use proto::store::{ChangeMark, ChangesRequest, Scope, ShardChanges};
 use storage::DataMark;
 use tokio::time::{Instant, timeout_at};
 
 use super::heads::NodeHeads;
+use super::hedge::HedgePolicy;
 use super::plan::HeadScope;
 use super::reads::HeadReads;
 use super::select::in_time;
@@ -70,7 +71,7 @@ impl DataNodes {
     async fn fetch_node_changes(
         &self,
         options: ViewOptions<'_>,
-        NodeHeads { leader, heads }: &NodeHeads,
+        group: &NodeHeads,
         mark: &DataMark,
         metrics: &[String],
         deadline: Instant,
@@ -80,17 +81,21 @@ impl DataNodes {
             let request = ChangesRequest { scope: Some(scope), since, metrics: metrics.to_vec() };
             async move { Ok((in_time(client.changes(request)).await?.into_inner().shards, Vec::new())) }
         };
-        if let Some(leader) = leader {
-            let together = self.read_at_ingester(options, leader, heads, Consistency::Leader, &call);
-            if let Ok(Ok(Some(response))) = timeout_at(deadline, together).await {
-                return response;
-            }
+        // These quick calls would shorten the usual time of reads, and use up their hedges.
+        let policy = HedgePolicy::WhenLost;
+        if let Ok(Ok(Some(parts))) =
+            timeout_at(deadline, self.read_together(options, group, policy, &call)).await
+        {
+            return parts.concat();
         }
-        let one_by_one = heads.iter().map(|head| timeout_at(deadline, self.read_head(options, *head, &call)));
+        let one_by_one = group
+            .heads
+            .iter()
+            .map(|head| timeout_at(deadline, self.read_head(options, *head, policy, &call)));
         let mut responses = Vec::new();
         for response in join_all(one_by_one).await {
-            if let Ok(Ok(shards)) = response {
-                responses.extend(shards);
+            if let Ok(Ok(parts)) = response {
+                responses.extend(parts.into_iter().flatten());
             }
         }
         responses

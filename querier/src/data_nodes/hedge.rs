@@ -30,7 +30,7 @@ const RECENT_MAX: usize = 100;
 /// When a call may be hedged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HedgePolicy {
-    /// Only when the first server seems unreachable, because the response is large.
+    /// Only when the first server seems unreachable. For calls whose time is not comparable, such as those with large responses.
     WhenLost,
     /// Also when the first server takes longer than usual.
     WhenSilent,
@@ -125,6 +125,45 @@ impl CallPace {
     }
 }
 
+/// Says when one call may be hedged for being slow.
+pub(super) struct HedgeTimer<'a> {
+    /// `None` if the policy allows no such hedge, or it has been sent.
+    pace: Option<&'a CallPace>,
+    requested_at: Instant,
+    has_expired: bool,
+}
+
+impl<'a> HedgeTimer<'a> {
+    pub(super) fn start(pace: &'a CallPace, policy: HedgePolicy) -> Self {
+        let pace = (policy == HedgePolicy::WhenSilent).then_some(pace);
+        if let Some(pace) = pace {
+            pace.count_call();
+        }
+        Self { pace, requested_at: Instant::now(), has_expired: false }
+    }
+
+    /// Completes once, when the call has taken longer than usual. Cancel-safe.
+    pub(super) async fn expire(&mut self) {
+        let Some(pace) = self.pace.filter(|_| !self.has_expired) else { return pending().await };
+        // Most calls end within the minimum, and never pay for computing the percentile.
+        sleep_until(self.requested_at + pace.silence_min).await;
+        sleep_until(self.requested_at + pace.usual_duration()).await;
+        self.has_expired = true;
+    }
+
+    /// Takes the hedge from the budget; `false` if none is left.
+    pub(super) fn try_spend_hedge(&mut self) -> bool {
+        self.pace.take_if(|pace| pace.try_spend_hedge()).is_some()
+    }
+
+    /// Counts the call towards the usual duration, unless it was hedged. Errors do not count, since they may be quick.
+    pub(super) fn record_success(&self) {
+        if let Some(pace) = self.pace {
+            pace.record_duration(self.requested_at.elapsed());
+        }
+    }
+}
+
 /// Returns the first response of two calls. The second call is made when the first has not begun to answer for a while, or once
 /// `lost` signals that the first server seems unreachable.
 pub(crate) async fn call_with_hedge<T, E>(
@@ -135,18 +174,10 @@ pub(crate) async fn call_with_hedge<T, E>(
     first: impl Future<Output = Result<T, E>>,
     second: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
-    let requested_at = Instant::now();
-    if policy == HedgePolicy::WhenSilent {
-        pace.count_call();
-    }
+    let mut timer = HedgeTimer::start(pace, policy);
     let overdue = async {
-        if policy == HedgePolicy::WhenLost {
-            return pending().await;
-        }
-        // Most calls end within the minimum, and never pay for computing the percentile.
-        sleep_until(requested_at + pace.silence_min).await;
-        sleep_until(requested_at + pace.usual_duration()).await;
-        if !pace.try_spend_hedge() {
+        timer.expire().await;
+        if !timer.try_spend_hedge() {
             pending::<()>().await;
         }
     };
@@ -163,9 +194,8 @@ pub(crate) async fn call_with_hedge<T, E>(
     tokio::select! {
         biased;
         response = &mut first => {
-            // Errors may be quick and large responses slow, so neither counts towards the usual duration.
-            if response.is_ok() && policy == HedgePolicy::WhenSilent {
-                pace.record_duration(requested_at.elapsed());
+            if response.is_ok() {
+                timer.record_success();
             }
             return response;
         }

@@ -1,24 +1,31 @@
-//! The state of one round of requests to the replicas of a shard. `replicas` sends the requests and runs the timers.
+//! The state of one round of requests to the replicas of a shard. `heads` sends the requests and runs the timers.
 //!
 //! A round waits for one request at a time, beginning with that to the leader. It moves on to the next replica when that
 //! request is refused, or when its response does not begin in time. A silent replica may still answer, so its request stays
 //! open. The round ends with the first response, or when no request is open and no replica is left in the queue.
+//! A hedge runs beside these requests, and the round waits for it only once its response is arriving.
 //!
 //! No request is sent while a response is arriving, since the query may be large. After its deadline, a round gives up on
 //! silent replicas if at least half of all replicas refuse promptly. When everything is slow they do not, and the round waits.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+/// How long a replica may take to begin its response before another replica is asked, too.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The receiver of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReadTarget<'a> {
     /// Whichever replica leads. The request follows redirects, so it has no fixed address.
     Leader,
+    /// The best follower of each shard. This request is the hedge.
+    Followers,
     /// The replica at this address, whether it leads or not.
     Replica(&'a str),
 }
@@ -34,6 +41,9 @@ struct OpenRequest<'a> {
 pub(super) struct ReplicaRound<'a> {
     /// The request that the round waits for before it sends another.
     awaited: Option<OpenRequest<'a>>,
+    awaited_since: Instant,
+    /// The signals that the responses to the hedge have begun; empty if none is open.
+    hedge: Vec<Arc<Notify>>,
     /// The requests whose responses did not begin in time.
     overdue: Vec<OpenRequest<'a>>,
     /// The replicas that are still to be tried, the most promising one first.
@@ -50,9 +60,12 @@ pub(super) struct ReplicaRound<'a> {
 
 impl<'a> ReplicaRound<'a> {
     /// Begins a round that waits for the leader, and then tries `fallbacks`, which are all replicas, in their order.
+    /// A round of several shards has none, and so ends when the leader is silent.
     pub(super) fn new(leader_begun: Arc<Notify>, fallbacks: Vec<&'a str>, deadline: Instant) -> Self {
         Self {
             awaited: Some(OpenRequest { target: ReadTarget::Leader, begun: leader_begun }),
+            awaited_since: Instant::now(),
+            hedge: Vec::new(),
             overdue: Vec::new(),
             replica_count: fallbacks.len(),
             queue: fallbacks.into(),
@@ -63,9 +76,32 @@ impl<'a> ReplicaRound<'a> {
         }
     }
 
-    /// Returns the signal that the awaited response has begun; `None` if the round waits for no request.
-    pub(super) fn begin_signal(&self) -> Option<&Notify> {
-        self.awaited.as_ref().map(|request| &*request.begun)
+    /// Completes if the awaited response has not begun within [`BEGIN_TIMEOUT`], and otherwise never. Cancel-safe.
+    pub(super) async fn detect_silence(&self) {
+        if let Some(request) = &self.awaited {
+            tokio::time::sleep_until(self.awaited_since + BEGIN_TIMEOUT).await;
+            if !has_begun(&request.begun) {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Returns whether only the leader has been asked, and its response has not begun.
+    pub(super) fn awaits_silent_leader(&self) -> bool {
+        self.awaited
+            .as_ref()
+            .is_some_and(|request| request.target == ReadTarget::Leader && !has_begun(&request.begun))
+    }
+
+    /// Records a hedge by the signals of its responses, or with none that it has failed.
+    pub(super) fn set_hedge(&mut self, begun: Vec<Arc<Notify>>) {
+        self.hedge = begun;
+    }
+
+    /// Returns whether nothing is left to wait for after [`Self::advance`].
+    pub(super) fn is_over(&self) -> bool {
+        !self.expects_response() && (self.overdue.is_empty() || self.replica_count == 0)
     }
 
     /// Records that a request has failed in a way that another request may not.
@@ -92,9 +128,11 @@ impl<'a> ReplicaRound<'a> {
         Some(target)
     }
 
-    /// Returns whether a request is awaited, or an overdue response has begun after all.
+    /// Returns whether a request is awaited, or the response to another one is arriving.
     fn expects_response(&self) -> bool {
-        self.awaited.is_some() || self.overdue.iter().any(|request| has_begun(&request.begun))
+        self.awaited.is_some()
+            || self.overdue.iter().any(|request| has_begun(&request.begun))
+            || (!self.hedge.is_empty() && self.hedge.iter().all(|begun| has_begun(begun)))
     }
 
     /// Returns whether so many replicas still refuse after the deadline that the silent ones are no majority.
@@ -121,6 +159,7 @@ impl<'a> ReplicaRound<'a> {
         let address = self.queue.pop_front()?;
         let begun = Arc::new(Notify::new());
         self.awaited = Some(OpenRequest { target: ReadTarget::Replica(address), begun: Arc::clone(&begun) });
+        self.awaited_since = Instant::now();
         Some((address, begun))
     }
 
@@ -131,7 +170,7 @@ impl<'a> ReplicaRound<'a> {
 }
 
 /// Returns whether the signal that a response has begun is set, and leaves it set.
-pub(super) fn has_begun(begun: &Notify) -> bool {
+fn has_begun(begun: &Notify) -> bool {
     let is_set = begun.notified().now_or_never().is_some();
     if is_set {
         // Looking at a `Notify` takes its permit.
@@ -146,6 +185,34 @@ mod tests {
 
     fn advance<'a>(round: &mut ReplicaRound<'a>) -> Option<&'a str> {
         round.advance().map(|(address, _)| address)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_that_has_begun_is_never_taken_for_silence() {
+        let begun = Arc::new(Notify::new());
+        let round = ReplicaRound::new(Arc::clone(&begun), vec!["a"], Instant::now());
+        round.detect_silence().await;
+        begun.notify_one();
+        assert!(!round.awaits_silent_leader());
+        // A round looks again after each refusal of an earlier request.
+        for _ in 0..2 {
+            assert!(tokio::time::timeout(BEGIN_TIMEOUT * 2, round.detect_silence()).await.is_err());
+        }
+    }
+
+    #[test]
+    fn a_hedge_is_waited_for_only_while_all_its_responses_are_arriving() {
+        let mut round = ReplicaRound::new(Arc::default(), Vec::new(), Instant::now());
+        let followers: [Arc<Notify>; 2] = Default::default();
+        round.set_hedge(followers.to_vec());
+        round.stop_waiting();
+        for begun in followers {
+            assert!(round.is_over());
+            begun.notify_one();
+        }
+        assert!(!round.is_over());
+        round.set_hedge(Vec::new());
+        assert!(round.is_over());
     }
 
     #[test]
