@@ -40,6 +40,15 @@ pub enum CompactorError {
         #[source]
         source: SessionError,
     },
+    /// The object store did not take an output.
+    #[error("cannot upload an output of job {job}")]
+    Upload {
+        /// The job that made the output.
+        job: JobId,
+        /// Cause of the failure.
+        #[source]
+        source: BlockError,
+    },
     /// The directory for merged blocks cannot be created.
     #[error("cannot create directory {}", dir.display())]
     SpoolDir {
@@ -103,7 +112,9 @@ impl CompactorError {
     /// Returns whether a service that every job needs is unavailable.
     pub(crate) fn is_unavailable(&self) -> bool {
         match self {
-            Self::Merge { source, .. } => source.kind() == ErrorKind::Unavailable,
+            Self::Merge { source, .. } | Self::Upload { source, .. } => {
+                source.kind() == ErrorKind::Unavailable
+            }
             Self::Commit { source, .. } => source.kind() == ErrorKind::Unavailable,
             _ => false,
         }

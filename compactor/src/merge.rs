@@ -12,7 +12,7 @@
 //!
 //! A damaged or missing input is quarantined in the catalogue, and the job is planned again without it. After other
 //! failures the job is released and retried after the interval; meanwhile other jobs run, unless the object store or
-//! the control group is unavailable.
+//! the control group is unavailable. After a failed upload the jobs that need none run first, since the bucket may be full.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use tracing::{Instrument as _, debug, field, info, info_span, warn};
 
 use crate::erase::JobErase;
 use crate::metrics::MergeMetrics;
-use crate::plan::{MergeRules, downsamplings, expiries, merges, rewrites};
+use crate::plan::{MergeRules, downsamplings, expiries, merges, removals, rewrites};
 use crate::{CompactorConfig, CompactorError};
 
 /// Maximum number of failed jobs that are skipped until the next interval; beyond that, the worker pauses.
@@ -70,13 +70,10 @@ impl MergeWorker {
             self.note(&state.catalogue);
             match self.next_job(&state, &failed).await {
                 Ok(Some(claim)) => {
-                    self.metrics.running.set(1);
-                    let done = self.run_job(&claim).await;
-                    self.metrics.running.set(0);
-                    let Err(error) = done else { continue };
-                    self.metrics.failures.inc();
-                    warn!(job = %claim.job, error = service::chain(&error), "merge failed; retrying");
-                    failed.push(claim.order);
+                    let Err(error) = self.attempt(claim, &mut failed).await else { continue };
+                    if matches!(error, CompactorError::Upload { .. }) {
+                        self.remove_emptied_blocks(&mut failed).await;
+                    }
                     if error.is_unavailable() || failed.len() >= FAILED_MAX {
                         // Other jobs would fail for the same reason.
                         tokio::time::sleep(self.config.interval).await;
@@ -90,6 +87,42 @@ impl MergeWorker {
                 }
             }
             self.rest(&state, &mut failed).await;
+        }
+    }
+
+    /// Runs a job. If it fails, reports that and adds it to `failed`.
+    async fn attempt(&self, claim: JobClaim, failed: &mut Vec<JobOrder>) -> Result<(), CompactorError> {
+        self.metrics.running.set(1);
+        let done = self.run_job(&claim).await;
+        self.metrics.running.set(0);
+        if let Err(error) = &done {
+            self.metrics.failures.inc();
+            warn!(job = %claim.job, error = service::chain(error), "merge failed; retrying");
+            failed.push(claim.order);
+        }
+        done
+    }
+
+    /// Runs the jobs that are expected to have no output. They would otherwise wait behind those that need room.
+    async fn remove_emptied_blocks(&self, failed: &mut Vec<JobOrder>) {
+        let mut orders = removals(&self.session.state().catalogue, TimestampMs::now());
+        orders.retain(|order| !failed.contains(order));
+        for order in orders {
+            let Some(membership) = self.session.membership() else { return };
+            let claim = match self.claim(membership, order).await {
+                Ok(Some(claim)) => claim,
+                Ok(None) => continue,
+                Err(error) => {
+                    warn!(error = service::chain(&error), "cannot claim a job; retrying");
+                    return;
+                }
+            };
+            match self.attempt(claim, failed).await {
+                Ok(()) => {}
+                // Something was left of this block after all, which says nothing about the next one.
+                Err(CompactorError::Upload { .. }) if failed.len() < FAILED_MAX => {}
+                Err(_) => return,
+            }
         }
     }
 
@@ -299,7 +332,7 @@ impl MergeWorker {
             return Err(CompactorError::Commit { step: "uploading", source: SessionError::NoMembership });
         }
         let uploaded = block::upload_merged(self.config.objects.as_ref(), merged).await;
-        uploaded.map_err(|source| CompactorError::Merge { job: claim.job, source })
+        uploaded.map_err(|source| CompactorError::Upload { job: claim.job, source })
     }
 
     /// Replaces the inputs with the outputs.

@@ -18,6 +18,7 @@ pub use downsample::{DownsampleAge, DownsampleRules, FIVE_MINUTES_MS, HOUR_MS, d
 pub use expiry::{expired_share, expiries, selector_rules_change};
 pub use merge::{MergeRules, merges};
 pub use retention::{ExpiredBlocks, discarded, dropped_share, expired};
+pub(crate) use rewrite::removals;
 pub use rewrite::rewrites;
 pub(crate) use round::{COMMAND_BLOCKS_MAX, tombstones};
 pub use round::{RetentionRound, retention_round};

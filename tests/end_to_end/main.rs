@@ -41,6 +41,7 @@ mod empty_windows;
 mod exemplars;
 mod failover;
 mod first_contact;
+mod full_bucket;
 mod full_heads;
 mod gateways;
 mod global_availability;

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster::{BlockEntry, BlockState, Catalogue, DeleteId, DeleteRequest, JobOrder, delete};
-use model::BlockId;
+use model::{BlockId, TimestampMs};
+
+use super::expiries;
 
 /// A block is rewritten if more than one in this many samples is deleted: 5 %, as in Prometheus (`tsdb/compact.go`).
 const REWRITE_SHARE: u64 = 20;
@@ -27,8 +29,7 @@ pub fn rewrites(catalogue: &Catalogue, planned: &[JobOrder]) -> Vec<JobOrder> {
     };
     let mut due: Vec<(u64, &BlockEntry)> = Vec::new();
     for entry in catalogue.iter().filter(is_free) {
-        let final_notes = entry.deletes.iter().filter(|(id, _)| !catalogue.is_undoable(**id));
-        let deleted = final_notes.filter_map(|(_, samples)| *samples).fold(0, u64::saturating_add);
+        let deleted = count_deleted(catalogue, entry);
         let is_much = deleted.saturating_mul(REWRITE_SHARE) > entry.meta.samples;
         if is_much || entry.deletes.keys().any(|id| pressing.contains(id)) {
             due.push((deleted, entry));
@@ -45,12 +46,33 @@ pub fn rewrites(catalogue: &Catalogue, planned: &[JobOrder]) -> Vec<JobOrder> {
     due.into_iter().map(order).collect()
 }
 
+/// Returns the rewrites of blocks of which final deletes or retention rules seem to leave nothing. The numbers of deleted samples
+/// are estimates, so only the rewrite itself may remove a block.
+pub(crate) fn removals(catalogue: &Catalogue, now_ms: TimestampMs) -> Vec<JobOrder> {
+    let mut orders = rewrites(catalogue, &[]);
+    orders.extend(expiries(catalogue, now_ms, &[]));
+    orders.retain(|order| {
+        let Some(entry) = catalogue.get(order.inputs[0]) else { return false };
+        match order.expiry.zip(catalogue.selector_retention()) {
+            Some((expiry, retention)) => retention.series_within(entry, expiry.keep_ms) >= entry.meta.series,
+            None => count_deleted(catalogue, entry) >= entry.meta.samples,
+        }
+    });
+    orders
+}
+
+/// Estimates how many samples of a block are deleted for good. Overlapping deletes count twice.
+fn count_deleted(catalogue: &Catalogue, entry: &BlockEntry) -> u64 {
+    let final_notes = entry.deletes.iter().filter(|(id, _)| !catalogue.is_undoable(**id));
+    final_notes.filter_map(|(_, samples)| *samples).fold(0, u64::saturating_add)
+}
+
 #[cfg(test)]
 mod tests {
     use cluster::{
         ControlCommand, ControlResponse, ControlState, DeleteAssessment, DeleteOrder, ShardDelete,
     };
-    use model::{BlockMeta, TimestampMs};
+    use model::BlockMeta;
 
     use super::*;
     use crate::plan::tests::{block, empty_state};

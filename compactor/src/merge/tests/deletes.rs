@@ -84,3 +84,27 @@ async fn intervals_are_not_made_again_and_again_of_what_is_deleted() {
     assert_eq!(merger.failures.get(), 0);
     stop(context).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wholly_deleted_blocks_leave_a_bucket_that_takes_no_write() {
+    let mut bench = MergeBench::new();
+    for window in 0..5 {
+        bench.publish(1, window).await;
+    }
+    bench.s3.faults().require_put_header("x-never-sent");
+    // A merge of the first four windows is due. The second only seems to be empty, since one half of it is deleted twice.
+    delete(&bench, 1, ".*", 0, WINDOW_MS - 1);
+    for id in [2, 3] {
+        delete(&bench, id, "0|1", WINDOW_MS, 2 * WINDOW_MS - 1);
+    }
+    let worker = bench.worker("c-0").await;
+    let assessor =
+        BlockAssessor { config: worker.merger.config.clone(), session: Arc::clone(&worker.merger.session) };
+    worker.context.spawn("deletes", assessor.run(worker.context.shutdown()));
+    let context = worker.start();
+    bench.control.wait(|state| state.catalogue.iter().count() == 4).await;
+    stop(context).await;
+    bench.published.retain(|(_, time), _| *time >= WINDOW_MS);
+    assert_eq!(bench.seen().await, bench.published);
+    assert_eq!(bench.s3.keys().len(), 2 * 4);
+}

@@ -122,6 +122,9 @@ pub(crate) struct RetentionFlags {
     /// Interval at which each block is read and verified; 0d disables scrubbing [default: 30d]
     #[arg(long = "storage.scrub-interval", value_name = "DURATION", value_parser = duration_or_zero)]
     pub(crate) scrub_interval: Option<Duration>,
+    /// How long the objects of a discarded block stay; tests make it short
+    #[arg(long = "storage.deletion-delay", value_parser = duration, hide = true)]
+    pub(crate) deletion_delay: Option<Duration>,
 }
 
 /// When samples are downsampled: for compactors.

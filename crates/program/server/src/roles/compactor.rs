@@ -20,13 +20,16 @@ impl StartRole for IdleCompactor {
 
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
     let session = builder.session(builder.session_config(MemberRole::Compactor));
-    let RetentionSettings { configured, scrub_interval_ms } = builder.settings.retention;
+    let RetentionSettings { configured, scrub_interval_ms, deletion_delay } = builder.settings.retention;
+    let deletion_delay = deletion_delay.unwrap_or(CompactorConfig::DELETION_DELAY);
     let spool_dir = builder.settings.data_dir.join("compactor");
     let objects = GuardedStore::for_member(builder.objects(), session.watch());
     let config = CompactorConfig {
         selector_rules: selector_rules(&builder.settings.config.norn)?,
         downsampling: builder.settings.downsampling,
         scrub_interval: scrub_interval_ms.map(Duration::from_millis),
+        deletion_delay,
+        interval: CompactorConfig::INTERVAL.min(deletion_delay),
         ..CompactorConfig::new(objects, configured, spool_dir)
     };
     let compactor = Compactor::build(config, builder.context, session).await;

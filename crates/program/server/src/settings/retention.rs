@@ -1,5 +1,7 @@
 //! How long samples are kept, and when they are downsampled.
 
+use std::time::Duration;
+
 use block::ObjectStoreConfig;
 use cluster::{MatcherText, SelectorRule};
 use compactor::plan::{ConfiguredRetention, DownsampleAge, DownsampleRules};
@@ -21,6 +23,7 @@ pub(crate) struct RetentionSettings {
     pub(crate) configured: ConfiguredRetention,
     /// `None` for never.
     pub(crate) scrub_interval_ms: Option<u64>,
+    pub(crate) deletion_delay: Option<Duration>,
 }
 
 impl RetentionSettings {
@@ -38,7 +41,11 @@ impl RetentionSettings {
             undo_ms: ms(flags.undo_window).or(storage.undo_window_ms),
         };
         let scrub_ms = ms(flags.scrub_interval).or(storage.scrub_interval_ms).unwrap_or(SCRUB_INTERVAL_MS);
-        Self { configured, scrub_interval_ms: Some(scrub_ms).filter(|ms| *ms > 0) }
+        Self {
+            configured,
+            scrub_interval_ms: Some(scrub_ms).filter(|ms| *ms > 0),
+            deletion_delay: flags.deletion_delay,
+        }
     }
 
     /// Describes what these settings mean for a cluster without a retention in force.

@@ -18,24 +18,29 @@ pub(super) async fn check(
     out: &mut dyn Write,
 ) -> Result<(), EarlyStop> {
     let inventory = BucketInventory::from_store(objects).await?;
-    let mut missing = 0;
+    let mut missing = Vec::new();
     for meta in state.catalogue.active() {
         let found = objects_of(meta).into_iter().find_map(|object| Some((object, inventory.error(object)?)));
         if let Some((object, error)) = found {
             writeln!(out, "{}  LOST: {}: {error}", meta.id, object.key)?;
-            missing += 1;
+            missing.push(meta.id.to_string());
         }
     }
-    if missing == 0 {
+    if missing.is_empty() {
         return Ok(());
     }
     let error = format!(
-        "{missing} blocks of the manifest are incomplete in the bucket, and queries over their time would fail"
+        "{} blocks of the manifest are incomplete in the bucket, and queries over their time would fail",
+        missing.len()
     );
     if flags.accept_missing {
-        return Ok(writeln!(out, "{error}: exclude them with norn bucket forget once the cluster runs.")?);
+        return Ok(writeln!(
+            out,
+            "{error}. Exclude them once the cluster runs:\n    norn bucket forget {}",
+            missing.join(" ")
+        )?);
     }
     let remedy = "restore their objects, or use --from-blocks if the manifest is outdated, or --accept-missing \
-                  if they are lost or retention deleted them from a full bucket";
+                  if they are lost or were deleted while the bucket was full";
     Err(FatalError::failed(format!("{error}: {remedy}")).into())
 }
