@@ -6,6 +6,7 @@
 //! [`serve`] is the server side. Calls over sockets carry this process's [`CallCredentials`], which a [`CallGuard`] checks.
 
 mod in_flight;
+mod renewal;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -28,6 +29,7 @@ use tower::layer::layer_fn;
 use tower::util::BoxCloneSyncService;
 
 use self::in_flight::CountedCalls;
+use self::renewal::MemberConnections;
 use crate::guard::{CallGuard, GuardLayer, KEY};
 use crate::key::ClusterKeys;
 use crate::link::PeerConnection;
@@ -292,24 +294,30 @@ fn tcp(address: &str, credentials: &CallCredentials) -> Result<Channel, AddressE
     let endpoint = endpoint(address)?
         .http2_keep_alive_interval(MEMBER_KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
-    let channel = match credentials.tls.clone() {
-        None => endpoint.connect_lazy(),
-        Some(tls) => endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: http::Uri| {
-            let tls = tls.get();
-            async move {
-                let address = uri.authority().map(http::uri::Authority::as_str).unwrap_or_default();
-                let dialer: &Dialer = (*tls).as_ref();
-                dialer.connect(address).await.map(TokioIo::new)
-            }
-        })),
-    };
+    Ok(MemberConnections::new(endpoint, credentials.clone()).into_channel())
+}
+
+/// Returns a channel with a connection of its own. It connects when first used, and again after a failure.
+fn open(endpoint: &Endpoint, credentials: &CallCredentials) -> Channel {
+    let tls = credentials.tls.clone();
+    let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: http::Uri| {
+        let tls = tls.as_ref().map(|tls| tls.get());
+        async move {
+            let address = uri.authority().map(http::uri::Authority::as_str).unwrap_or_default();
+            let connection = match tls {
+                Some(tls) => Dialer::connect((*tls).as_ref(), address).await,
+                None => service::tcp::connect(address).await.map(PeerConnection::plain),
+            };
+            connection.map(TokioIo::new)
+        }
+    }));
     let channel = channel.map_err(ChannelError::new).map_result(|response| only_grpc(response?));
     let channel = CallEnd::Client.traced(channel);
-    let Some(keys) = credentials.keys.clone() else { return Ok(BoxCloneSyncService::new(channel)) };
-    Ok(BoxCloneSyncService::new(channel.map_request(move |mut request: http::Request<Body>| {
+    let Some(keys) = credentials.keys.clone() else { return BoxCloneSyncService::new(channel) };
+    BoxCloneSyncService::new(channel.map_request(move |mut request: http::Request<Body>| {
         request.headers_mut().insert(KEY, keys.get().first());
         request
-    })))
+    }))
 }
 
 /// Takes the page of a proxy, or of a program that got a dead peer's address, for a peer that cannot be reached. tonic
@@ -338,8 +346,7 @@ pub(crate) fn endpoint(address: &str) -> Result<Endpoint, AddressError> {
         .connect_timeout(CONNECT_TIMEOUT)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_frame_size(FRAME_BYTES_MAX)
-        .tcp_nodelay(true);
+        .max_frame_size(FRAME_BYTES_MAX);
     Ok(endpoint)
 }
 

@@ -17,6 +17,8 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkError;
 use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};
 use parking_lot::Mutex;
+use service::tcp::CONNECTION_AGE_MAX;
+use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 
@@ -36,11 +38,17 @@ pub(crate) enum SpanExportError {
     Connection(Arc<HttpClientError>),
     #[error(transparent)]
     Exporter(OTelSdkError),
+    #[error(transparent)]
+    Renewal(ExporterBuildError),
 }
 
 /// The collector from the configuration.
 pub(crate) struct SpanCollector {
     exporter: SpanExporter,
+    tracing: TracingConfig,
+    process: Resource,
+    /// When the exporter is replaced, which is the only way to end its gRPC connection.
+    renew_at: Instant,
     timeout: Duration,
     error: ConnectionError,
 }
@@ -87,12 +95,19 @@ impl SpanCollector {
             }
         };
         exporter.set_resource(process);
-        Ok(Self { exporter, timeout, error })
+        let renew_at = Instant::now() + CONNECTION_AGE_MAX;
+        Ok(Self { exporter, tracing: tracing.clone(), process: process.clone(), renew_at, timeout, error })
     }
 
     /// Sends spans; the exporter retries within the timeout.
-    pub(crate) async fn send(&self, spans: Vec<SpanData>) -> Result<(), SpanExportError> {
+    pub(crate) async fn send(&mut self, spans: Vec<SpanData>) -> Result<(), SpanExportError> {
+        if self.tracing.protocol == TracingProtocol::Grpc && Instant::now() >= self.renew_at {
+            *self = Self::new(&self.tracing, &self.process).map_err(SpanExportError::Renewal)?;
+        }
         let sent = tokio::time::timeout(self.timeout, self.exporter.export(spans)).await;
+        if !matches!(sent, Ok(Ok(()))) {
+            self.renew_at = Instant::now();
+        }
         let failure = self.error.lock().take();
         let sent = sent.map_err(|_| SpanExportError::Timeout)?;
         sent.map_err(|error| match failure {
