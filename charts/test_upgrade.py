@@ -155,12 +155,17 @@ class Upgrade(unittest.TestCase):
             ({"minio": {"size": "1.5T"}}, "750000000000B"),
             ({"minio": {"size": 8_000_000_000}}, "4000000000B"),
             ({"retention": {"size": "15GB"}}, "15GB"),
+            ({"retention": {"size": "10Gi"}}, "10GiB"),
             ({"prometheusConfig": {"storage": {"tsdb": {"retention": {"size": "15GB"}}}}}, None),
             ({"minio": {"enabled": False}}, None),
         ]
         for values, expected in cases:
             storage = self.install(["Namespace"], preset("minio"), values).file("norn.yml")["norn"]["storage"]
             self.assertEqual(storage.get("retention_size"), expected)
+
+    def test_the_size_limit_of_the_store_goes_with_it(self) -> None:
+        moved = self.upgrade(self.install(["ServiceAccount"], preset("minio")), BUCKET)
+        self.assertEqual(moved.file("norn.yml")["norn"]["storage"]["retention_size"], "0B")
 
     def test_a_store_without_a_size_limit_gets_only_a_warning(self) -> None:
         earlier = self.upgrade(Release(preset("minio", self.old), chart=self.old), preset("minio"))

@@ -49,7 +49,7 @@ norn:
     {{- with index .Values.retention "1h" }}
     retention_1h: {{ . }}
     {{- end }}
-    {{- with .Values.retention.size | default (include "norn.minioLimit" .) }}
+    {{- with include "norn.retentionSize" . }}
     retention_size: {{ . }}
     {{- end }}
     {{- with .Values.retention.rules }}
@@ -116,6 +116,18 @@ norn:
 {{- $bytes = mulf $bytes (hasSuffix "i" $unit | ternary 1024 1000) }}
 {{- end -}}
 {{ divf $bytes 2 | int64 }}B
+{{- end -}}
+{{- end }}
+
+{{/* The size limit of blocks. A limit stays in force until another is set, so that of the chart's own store is lifted when the store goes. */}}
+{{- define "norn.retentionSize" -}}
+{{- if .Values.retention.size -}}
+{{ regexReplaceAll "i$" .Values.retention.size "iB" }}
+{{- else if .Values.minio.enabled -}}
+{{ include "norn.minioLimit" . }}
+{{- else if not (((.Values.prometheusConfig.storage).tsdb).retention).size -}}
+{{- $store := include "norn.lookupSet" (dict "root" . "name" (include "norn.minio" .)) | fromJson -}}
+{{ if hasKey (default dict ($store.metadata).annotations) "norn/size-limit" }}0B{{ end }}
 {{- end -}}
 {{- end }}
 

@@ -18,11 +18,12 @@ use cluster::{BlockEntry, BlockState, Catalogue, JobOrder, job};
 use model::{BlockId, BlockMeta, BlockRange, ShardId, TimestampMs};
 
 use super::RetentionRules;
+use super::retention::size_bytes;
 
 /// Window lengths in block durations, largest first, with their levels: 14d, 1d and 8h for the default of two hours.
 const LEVELS: [(i64, u8); 3] = [(168, 3), (12, 2), (4, 1)];
 /// Only windows up to this fraction of the retention are merged, as in Prometheus: a block is kept until its newest
-/// sample expires.
+/// sample expires. The same holds for the size limit, which removes whole blocks too.
 const RETENTION_PART: i64 = 10;
 /// Maximum number of rows in the inputs of a window, per output: the worker keeps some bytes of each in memory.
 /// Fourteen full blocks are below that, so only a backlog that skips a level can exceed it.
@@ -52,6 +53,7 @@ pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
     for entry in catalogue.iter().filter(is_free) {
         kinds.entry((entry.meta.shard, entry.meta.resolution_ms)).or_default().push(&entry.meta);
     }
+    let too_large = &find_large_windows(catalogue, rules);
     let mut found = Vec::new();
     for ((shard, resolution_ms), blocks) in kinds {
         // A window of intervals is complete if there are intervals until its end and nothing in it is still to be downsampled.
@@ -59,10 +61,31 @@ pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
         let until_ms = if resolution_ms == 0 { catalogue.published_until_ms(shard) } else { newest_ms };
         let retention_ms = rules.retention.for_resolution(resolution_ms);
         let taken = busy.clone();
-        found.extend(MergePlanner { catalogue, rules, retention_ms, until_ms, taken, blocks }.plan());
+        found.extend(
+            MergePlanner { catalogue, rules, retention_ms, too_large, until_ms, taken, blocks }.plan(),
+        );
     }
     found.sort_by_key(|merge| (!merge.overlap, usize::MAX - merge.order.inputs.len(), merge.start_ms));
     found.into_iter().map(|merge| merge.order).filter(|order| !catalogue.awaits_delete(order)).collect()
+}
+
+/// Returns the resolutions and windows in which all shards together have more than [`RETENTION_PART`] of the size limit.
+fn find_large_windows(catalogue: &Catalogue, rules: MergeRules) -> BTreeSet<(i64, BlockRange)> {
+    let Some(limit_bytes) = rules.retention.size_bytes else { return BTreeSet::new() };
+    let mut windows: BTreeMap<_, u64> = BTreeMap::new();
+    for meta in catalogue.active() {
+        for (length, _) in LEVELS {
+            let window = BlockRange::window_of(
+                meta.range.start,
+                rules.block_duration_ms.max(1).saturating_mul(length),
+            );
+            if meta.range.end <= window.end {
+                *windows.entry((meta.resolution_ms, window)).or_default() += size_bytes(meta);
+            }
+        }
+    }
+    windows.retain(|_, bytes| *bytes > limit_bytes / RETENTION_PART.unsigned_abs());
+    windows.into_keys().collect()
 }
 
 struct PlannedMerge {
@@ -77,6 +100,8 @@ struct MergePlanner<'a> {
     rules: MergeRules,
     /// Retention of the resolution; `None` keeps samples forever.
     retention_ms: Option<i64>,
+    /// See [`find_large_windows`].
+    too_large: &'a BTreeSet<(i64, BlockRange)>,
     /// End of the shard's newest block of the resolution.
     until_ms: TimestampMs,
     /// Blocks in a job, or in an earlier merge of this plan.
@@ -117,7 +142,10 @@ impl<'a> MergePlanner<'a> {
         let mut windows: BTreeMap<BlockRange, Vec<&'a BlockMeta>> = BTreeMap::new();
         for meta in &self.blocks {
             let window = BlockRange::window_of(meta.range.start, length_ms);
-            if meta.range.end <= window.end && window.end <= self.until_ms {
+            if meta.range.end <= window.end
+                && window.end <= self.until_ms
+                && !self.too_large.contains(&(meta.resolution_ms, window))
+            {
                 windows.entry(window).or_default().push(meta);
             }
         }

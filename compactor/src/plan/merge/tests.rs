@@ -331,3 +331,15 @@ fn overlapping_blocks_of_too_many_rows_are_merged_bit_by_bit() {
     let orders = merges(&state.catalogue, MergeRules { split: limits, ..RULES });
     assert_eq!(orders[0].inputs.len(), 2, "two are always merged");
 }
+
+#[test]
+fn a_window_above_a_tenth_of_the_size_limit_is_not_merged() {
+    // A block has two bytes, so a day of both shards has 48.
+    let windows: Vec<_> = (0..12).flat_map(|window| [(1, window), (2, window)]).collect();
+    let state = state(&windows);
+    for (limit_bytes, expected) in [(480, &[2; 2][..]), (479, &[1; 6]), (159, &[])] {
+        let retention = RetentionRules { size_bytes: Some(limit_bytes), ..RULES.retention };
+        let orders = merges(&state.catalogue, MergeRules { retention, ..RULES });
+        assert_eq!(orders.iter().map(|order| order.level).collect::<Vec<_>>(), expected, "{limit_bytes}");
+    }
+}
