@@ -1,4 +1,4 @@
-"""Replaces every certificate and key of a cluster under load, withdraws the old ones, and then fills and frees its bucket.
+"""Replaces every certificate and key of a cluster under load, withdraws the old ones, and fills its bucket, which retention must free.
 
 usage: PYTHONPATH=bench:tests python3 -m rotation NORN
 
@@ -10,7 +10,9 @@ import contextlib
 import http.client
 import json
 import os
+import secrets
 import shutil
+import signal
 import ssl
 import sys
 import tempfile
@@ -29,6 +31,9 @@ from .peers import MINIO_PORT, Peers
 # A condition that does not hold by then never will.
 HANG_SECONDS = 180
 SERIES = 30
+# Old series with long random labels take room at little cost. Each shard's part is larger than the retention allows.
+HISTORY_SERIES = 12_000
+HISTORY_LABEL_BYTES = 750
 
 
 def until_none(cluster: Cluster, what: str, find_missing: Callable[[], object]) -> None:
@@ -107,9 +112,27 @@ def rotate(cluster: Cluster) -> None:
     for hub in HUBS:
         assert not answers(cluster, hub, "old", "new"), f"{hub} accepts a withdrawn certificate"
         assert not answers(cluster, hub, "new", "old"), f"{hub} accepts a withdrawn token"
-    # Members keep their connections, so only a new one can show that handshakes work.
+    # Members keep a connection that they cannot replace, so only a new member shows that handshakes work.
     cluster.start_member(NEWCOMER)
     await_ready(cluster, [NEWCOMER])
+
+
+def send_samples(cluster: Cluster, metric: str, time_ns: int, label_values: list[str]) -> None:
+    point = {"timeUnixNano": str(time_ns), "asDouble": 1}
+    points = [{**point, "attributes": [{"key": "n", "value": {"stringValue": value}}]} for value in label_values]
+    export = {"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": metric, "gauge": {"dataPoints": points}}]}]}]}
+    client.get(f"{cluster.url('querier')}/v1/metrics", json.dumps(export).encode(), {"Content-Type": "application/json"})
+
+
+def store_history(cluster: Cluster) -> None:
+    def count_unpublished() -> int:
+        blocks = client.ask(cluster.url("querier"), "status/blocks")["blocks"]
+        return HISTORY_SERIES - sum(int(block["series"]) for block in blocks if block["minTime"] <= time_ns // 10**6)
+
+    time_ns = time.time_ns() - 1800 * 10**9
+    for _ in range(HISTORY_SERIES // 500):
+        send_samples(cluster, "history", time_ns, [secrets.token_urlsafe(HISTORY_LABEL_BYTES) for _ in range(500)])
+    until_none(cluster, "the history is in blocks", count_unpublished)
 
 
 def fill_and_free(cluster: Cluster) -> None:
@@ -123,21 +146,22 @@ def fill_and_free(cluster: Cluster) -> None:
             file.write(bytes(shutil.disk_usage(cluster.volume()).free))
         return not any(client.metric(cluster.url(name), "norn_ingester_block_cut_failures_total") for name in INGESTERS)
 
+    # Otherwise retention would remove the history before the bucket is full.
+    cluster.running["compactor"].send_signal(signal.SIGSTOP)
+    store_history(cluster)
     ballast = cluster.volume() / "ballast"
     filled_ms = time.time() * 1000
     until_none(cluster, "the full bucket refuses a block", find_room)
-    ballast.unlink()
+    cluster.running["compactor"].send_signal(signal.SIGCONT)
     until_none(cluster, "all shards publish again", find_unpublished)
+    assert "the bucket is full; deleting" in Path("compactor.log").read_text(), "something else has made room"
 
 
 def push(cluster: Cluster, stop: threading.Event) -> int:
     """Returns how many samples were sent. Each request must succeed."""
     sent = 0
     while not stop.wait(0.25):
-        point = {"timeUnixNano": str(time.time_ns()), "asDouble": 1}
-        points = [{**point, "attributes": [{"key": "n", "value": {"stringValue": str(n)}}]} for n in range(SERIES)]
-        export = {"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "pushed", "gauge": {"dataPoints": points}}]}]}]}
-        client.get(f"{cluster.url('querier')}/v1/metrics", json.dumps(export).encode(), {"Content-Type": "application/json"})
+        send_samples(cluster, "pushed", time.time_ns(), [str(n) for n in range(SERIES)])
         sent += SERIES
     return sent
 
@@ -150,11 +174,13 @@ def start(cluster: Cluster) -> None:
         cluster.issue_bucket_keys(generation)
     cluster.configure_clients()
     cluster.configure_receivers()
+    cluster.configure_standalone()
     cluster.mount("old", ["old"])
     for name in MEMBERS:
         cluster.start_member(name)
     await_ready(cluster, MEMBERS)
     cluster.start_hubs()
+    cluster.start_standalone()
     await_rows(cluster, "old")
     await_hubs(cluster, "old")
 
@@ -177,6 +203,7 @@ def run(cluster: Cluster) -> None:
         finally:
             stop.set()
     assert not cluster.peers.refused, f"withdrawn secrets were sent: {cluster.peers.refused}"
+    assert not [name for name in MEMBERS if "cannot renew" in Path(f"{name}.log").read_text()], "a connection was not renewed"
     assert query("sum(count_over_time(pushed[1h]))") == load.result(), "samples are lost"
     assert query("min(min_over_time(up[1h]))") == 1, "a scrape failed"
     assert query("total") > 0 and count_failed_rules() == failed_at_start, "a rule failed"

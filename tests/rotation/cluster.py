@@ -1,4 +1,4 @@
-"""A cluster with TLS on MinIO, and two hubs that read it. All their secrets are in the directory `secret`."""
+"""A cluster with TLS on MinIO, two hubs that read it, and a standalone server. All their secrets are in the directory `secret`."""
 
 import json
 import os
@@ -22,8 +22,15 @@ INGESTERS = {
 MEMBERS = [*INGESTERS, *pki.ROLES[1:]]
 HUBS = ["querier-clusters", "querier-thanos"]
 NEWCOMER = "querier-new"
+STANDALONE = "standalone"
 FIRST_PORT = 19000
 GLOBAL_PORT = 19100
+ROLE_FLAGS = {
+    "ruler": ["--rules.alert.resend-delay=1s"],
+    # The blocks of the load stay far below this size.
+    "compactor": ["--storage.tsdb.retention.size=2MB", "--storage.deletion-delay=5s"],
+}
+ROUTE = {"receiver": "all", "group_wait": "1s", "group_interval": "2s", "repeat_interval": "2s"}
 
 
 def write(path: Path | str, content: object) -> None:
@@ -41,7 +48,7 @@ class Cluster:
         self.keys: dict[tuple[str, str], list[str]] = {}
 
     def address(self, name: str, offset: int = 1) -> str:
-        return f"{self.host}:{FIRST_PORT + 3 * [*MEMBERS, *HUBS, NEWCOMER].index(name) + offset}"
+        return f"{self.host}:{FIRST_PORT + 3 * [*MEMBERS, *HUBS, NEWCOMER, STANDALONE].index(name) + offset}"
 
     def url(self, name: str) -> str:
         return f"http://{self.address(name)}"
@@ -128,6 +135,7 @@ class Cluster:
         alertmanager = self.add_row("alerting", {**target, "path_prefix": "/ROW", "bearer_token_file": "FILE"})
         config = {
             "global": {"scrape_interval": "5s", "evaluation_interval": "2s", "external_labels": {"cluster": "test"}},
+            "storage": {"tsdb": {"out_of_order_time_window": "1h"}},
             "rule_files": ["rules.yml"],
             "scrape_configs": jobs,
             "remote_write": [self.add_row(f"write.{key}", remote | row) for key, row in table.HTTP_CLIENTS.items()],
@@ -146,8 +154,20 @@ class Cluster:
         receiver: Tree = {"name": "all"}
         for key, row in rows.items():
             receiver.setdefault(f"{key.split('.')[0]}_configs", []).append(self.add_row(key, row))
-        route = {"receiver": "all", "group_wait": "1s", "group_interval": "2s", "repeat_interval": "2s"}
-        write("routing.yml", {"global": defaults, "route": route, "receivers": [receiver]})
+        write("routing.yml", {"global": defaults, "route": ROUTE, "receivers": [receiver]})
+
+    def configure_standalone(self) -> None:
+        """Takes the default token of Slack, which excludes the cluster's default URL, and the operator's resources."""
+        defaults = self.add_row("slack.slack_app_token_file", {"slack_app_url": "PEER", "slack_app_token_file": "FILE"})
+        receiver = {"name": "all", "slack_configs": [{"http_config": {"tls_config": TLS}}]}
+        write("slack.yml", {"global": defaults, "route": ROUTE, "receivers": [receiver]})
+        operator = {"kubeconfig_file": "KUBECONFIG", "namespace": "test", "rule_selector": {}}
+        norn = {"alertmanager": {"config_file": "slack.yml"}, "operator": self.add_row("norn.operator.kubeconfig_file", operator)}
+        write("standalone.yml", {"global": {"evaluation_interval": "2s"}, "rule_files": ["rules.yml"], "norn": norn})
+
+    def start_standalone(self) -> None:
+        flags = ["--config.file=standalone.yml", f"--web.listen-address={self.address(STANDALONE)}"]
+        self.spawn(STANDALONE, [str(self.norn), "standalone", *flags], {})
 
     def start_member(self, name: str) -> None:
         role = name.split("-")[0]
@@ -166,7 +186,7 @@ class Cluster:
         if name == "querier":
             norn["global"] = {"listen_address": f"{self.host}:{GLOBAL_PORT}", "tls": SERVER_TLS}
         write(f"{name}.yml", {"norn": norn})
-        flags = ["--config.prometheus-file=prometheus.yml", *(["--rules.alert.resend-delay=1s"] if role == "ruler" else [])]
+        flags = ["--config.prometheus-file=prometheus.yml", *ROLE_FLAGS.get(role, [])]
         self.spawn(name, [str(self.norn), role, f"--config.file={name}.yml", *flags], variables)
 
     def start_hubs(self) -> None:

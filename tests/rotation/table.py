@@ -86,9 +86,8 @@ OTHERS = {
         "tls_server_config.key_file",
         "issuers.jwks_file",
     ],
-    "not replaced: it has the client of Kubernetes discovery": ["norn.operator.kubeconfig_file"],
-    "not replaced: it is sent only to the real service": ["pagerduty.service_key_file"],
-    "not replaced: it excludes slack_api_url_file": ["slack.slack_app_token_file"],
+    "replaced in the standalone server": ["norn.operator.kubeconfig_file", "slack.slack_app_token_file"],
+    "replaced in a unit test of its receiver, since its URL is always the real service's": ["pagerduty.service_key_file"],
     "no secret": [
         "file_sd_configs.files",
         "global.query_log_file",
