@@ -115,7 +115,7 @@ groups:
           summary: "The heads of {{ or $labels.pod $labels.instance }} have {{ $value | humanizePercentage }} of their memory; beyond, no series is added"
           description: "The series that restart after the loss of a zone need heads below 67 %. Rebuilding the replicas of that zone needs them below 44 %."
       - alert: NornConfigurationRejected
-        expr: prometheus_config_last_reload_successful{job="norn"} == 0
+        expr: prometheus_config_last_reload_successful{job="norn"} == 0 or norn_files_rejected > 0
         for: 5m
         labels: {severity: warning}
         annotations:

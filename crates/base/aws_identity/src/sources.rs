@@ -129,11 +129,13 @@ impl AwsIdentity {
 
 async fn load_mounted_keys() -> Result<Option<Credentials>, CredentialsError> {
     let Some(dir) = variable(KEYS_DIR_VARIABLE).map(PathBuf::from) else { return Ok(None) };
-    service::blocking(move || read_keys(&dir)).await.map_err(CredentialsError::provider_error)?
+    service::blocking(move || read_keys(&dir, variable(KEY_ID).as_deref()))
+        .await
+        .map_err(CredentialsError::provider_error)?
 }
 
 /// Returns `None` for a directory without a key: its Secret may hold only other variables.
-fn read_keys(dir: &Path) -> Result<Option<Credentials>, CredentialsError> {
+fn read_keys(dir: &Path, key_id_at_start: Option<&str>) -> Result<Option<Credentials>, CredentialsError> {
     let invalid =
         |reason: &str| CredentialsError::invalid_configuration(format!("{}: {reason}", dir.display()));
     let mut files = FollowedFiles::default();
@@ -144,7 +146,11 @@ fn read_keys(dir: &Path) -> Result<Option<Credentials>, CredentialsError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(invalid(&format!("{name}: {error}"))),
     };
-    let Some(key_id) = read(KEY_ID)? else { return Ok(None) };
+    let Some(key_id) = read(KEY_ID)? else {
+        // The variables have the key that this file had at the start, which may have been withdrawn since.
+        let was_emptied = key_id_at_start.is_some() && dir.join(KEY_ID).exists();
+        return if was_emptied { Err(invalid("AWS_ACCESS_KEY_ID is empty")) } else { Ok(None) };
+    };
     let secret_key =
         read("AWS_SECRET_ACCESS_KEY")?.ok_or_else(|| invalid("AWS_SECRET_ACCESS_KEY is missing"))?;
     let token = read("AWS_SESSION_TOKEN")?;
@@ -179,4 +185,18 @@ pub async fn default_region(profile: Option<&str>) -> Option<String> {
 
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_emptied_file_does_not_bring_back_the_key_of_the_start() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(read_keys(dir.path(), Some("old")).unwrap().is_none());
+        std::fs::write(dir.path().join(KEY_ID), "").unwrap();
+        assert!(read_keys(dir.path(), Some("old")).is_err());
+        assert!(read_keys(dir.path(), None).unwrap().is_none());
+    }
 }

@@ -1,7 +1,8 @@
 //! HTTP client settings from a section of the configuration, ready for use.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use config::{HttpAuthentication, HttpClient, SecretSource};
@@ -23,6 +24,8 @@ pub struct HttpClientSettings {
     /// The OAuth 2.0 token, while it is valid. Locked while a new one is requested, so that only one request is sent.
     pub(crate) token: Mutex<Option<AccessToken>>,
     pub(crate) signer: Option<AwsSigner>,
+    /// The files of this section that have had a secret.
+    filled_files: parking_lot::Mutex<BTreeSet<PathBuf>>,
 }
 
 impl HttpClientSettings {
@@ -38,6 +41,22 @@ impl HttpClientSettings {
             _ => None,
         };
         Arc::new(Self { config: config.clone(), dialer, signer, ..Self::default() })
+    }
+
+    /// As [`read`], but a file that has become empty is an error. It is probably being rewritten, and a server's refusal is final.
+    pub(crate) async fn read_secret(&self, source: &SecretSource) -> Result<String, HttpClientError> {
+        let text = read(source).await?;
+        let SecretSource::File(path) = source else { return Ok(text) };
+        let mut filled_files = self.filled_files.lock();
+        if !text.is_empty() {
+            filled_files.insert(path.clone());
+        } else if filled_files.contains(path) {
+            return Err(HttpClientError::File {
+                path: path.clone(),
+                reason: io::Error::other("it has become empty"),
+            });
+        }
+        Ok(text)
     }
 
     /// Returns the AWS region that requests are signed for.
@@ -81,5 +100,21 @@ fn decode_file(path: &Path, read: io::Result<Vec<u8>>) -> Result<String, HttpCli
     match read.and_then(decode) {
         Ok(text) => Ok(text.trim().to_owned()),
         Err(reason) => Err(HttpClientError::File { path: path.to_owned(), reason }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_secret_may_be_empty_but_not_become_so() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let authentication = Some(HttpAuthentication::Token(SecretSource::File(file.path().to_owned())));
+        let client = HttpClientSettings::new(&HttpClient { authentication, ..HttpClient::default() });
+        for (text, is_sent) in [("", true), ("old", true), ("\n", false), ("new", true)] {
+            std::fs::write(&file, text).unwrap();
+            assert_eq!(crate::credentials::authorization(&client).await.is_ok(), is_sent, "{text:?}");
+        }
     }
 }

@@ -7,7 +7,7 @@ use http::header::InvalidHeaderValue;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use model::ErrorReason;
 
-use crate::client::{HttpClientSettings, read};
+use crate::client::HttpClientSettings;
 use crate::{HttpClientError, oauth2};
 
 /// Returns the value of `Authorization`, if it is sent.
@@ -21,12 +21,12 @@ pub(crate) async fn authorization(
         // A signature depends on the request, so the session adds it.
         None | Some(HttpAuthentication::Sigv4(_)) => return Ok(None),
         Some(HttpAuthentication::Basic { username, password }) => {
-            basic(&read(username).await?, &read(password).await?)
+            basic(&client.read_secret(username).await?, &client.read_secret(password).await?)
         }
         Some(HttpAuthentication::Credentials { scheme, credentials }) => {
-            format!("{scheme} {}", read(credentials).await?)
+            format!("{scheme} {}", client.read_secret(credentials).await?)
         }
-        Some(HttpAuthentication::Token(token)) => format!("token={}", read(token).await?),
+        Some(HttpAuthentication::Token(token)) => format!("token={}", client.read_secret(token).await?),
         Some(HttpAuthentication::Oauth2(from)) => oauth2::authorization(client, from).await?,
     };
     Ok(Some(secret_value("credentials", &text)?))
@@ -55,7 +55,7 @@ pub(crate) async fn further(client: &HttpClientSettings) -> Result<HeaderMap, Ht
             HttpClientError::BadRequest(ErrorReason::new(text, error))
         })?;
         for value in values {
-            headers.append(&key, secret_value(name, &read(value).await?)?);
+            headers.append(&key, secret_value(name, &client.read_secret(value).await?)?);
         }
     }
     Ok(headers)

@@ -10,15 +10,17 @@ use config::http_url::escape_query;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use model::{ErrorCause, ErrorReason};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::assertion::signed;
-use crate::client::{HttpClientSettings, read};
+use crate::client::HttpClientSettings;
 use crate::credentials::basic;
 use crate::{HttpClientError, HttpRequestHead, HttpSession};
 
 /// How long before its expiry a token is no longer used.
 const SPARE: Duration = Duration::from_secs(10);
+/// How long even a refused token is used, so that a server which refuses all of them does not flood the token server.
+const REFUSED_AGE_MAX: Duration = Duration::from_secs(10);
 /// The longest response that is read.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
@@ -29,6 +31,7 @@ pub(crate) struct AccessToken {
     valid_until: Option<Instant>,
     /// The client secret or signing key that it was given for. A provider may revoke the token together with that.
     secret: String,
+    issued_at: Instant,
 }
 
 impl std::fmt::Debug for AccessToken {
@@ -48,8 +51,8 @@ pub(crate) fn authorization<'a>(
     Box::pin(async move {
         let mut kept = client.token.lock().await;
         let secret = match &from.assertion {
-            Some(assertion) => read(&assertion.signing_key).await?,
-            None => read(&from.client_secret).await?,
+            Some(assertion) => client.read_secret(&assertion.signing_key).await?,
+            None => client.read_secret(&from.client_secret).await?,
         };
         let is_valid = |token: &&AccessToken| {
             token.secret == secret && token.valid_until.is_none_or(|end| Instant::now() + SPARE < end)
@@ -59,6 +62,11 @@ pub(crate) fn authorization<'a>(
         }
         Ok(kept.insert(ask(from, secret).await?).authorization.clone())
     })
+}
+
+/// Forgets the token after a 401, since it may have been revoked.
+pub(crate) async fn record_refusal(client: &HttpClientSettings, now: Instant) {
+    client.token.lock().await.take_if(|token| now >= token.issued_at + REFUSED_AGE_MAX);
 }
 
 /// Response of the token server, with any status.
@@ -96,7 +104,8 @@ async fn ask(from: &OauthConfig, secret: String) -> Result<AccessToken, HttpClie
 fn parse_token(body: &[u8], secret: String, now: Instant) -> Result<AccessToken, HttpClientError> {
     let body = body.trim_ascii();
     let fields: Value = if body.starts_with(b"{") {
-        serde_json::from_slice(body).map_err(token_error)?
+        let fields: Map<String, Value> = serde_json::from_slice(body).map_err(token_error)?;
+        fields.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect()
     } else {
         url::form_urlencoded::parse(body).into_owned().collect()
     };
@@ -116,7 +125,7 @@ fn parse_token(body: &[u8], secret: String, now: Instant) -> Result<AccessToken,
         Some(seconds) => expiry(now, seconds.ceil() as u64),
         None => None,
     };
-    Ok(AccessToken { authorization: format!("{scheme} {token}"), valid_until, secret })
+    Ok(AccessToken { authorization: format!("{scheme} {token}"), valid_until, secret, issued_at: now })
 }
 
 fn token_error(cause: impl Into<ErrorCause>) -> HttpClientError {
@@ -158,6 +167,17 @@ async fn exchange(
 mod tests {
     use super::*;
 
+    #[tokio::test]
+    async fn a_refused_token_is_forgotten_unless_it_is_new() {
+        let client = HttpClientSettings::default();
+        let now = Instant::now();
+        *client.token.lock().await = parse_token(b"access_token=t", String::new(), now).ok();
+        for (age, is_kept) in [(Duration::ZERO, true), (REFUSED_AGE_MAX, false)] {
+            record_refusal(&client, now + age).await;
+            assert_eq!(client.token.lock().await.is_some(), is_kept);
+        }
+    }
+
     #[test]
     fn a_lifetime_beyond_the_clock_is_no_expiry() {
         let now = Instant::now();
@@ -174,6 +194,7 @@ mod tests {
             (r#"{"access_token": "t", "token_type": null, "expires_in": "3599"}"#, "Bearer t", Some(3599)),
             (r#"{"access_token": "t", "token_type": "DPoP", "expires_in": null}"#, "DPoP t", None),
             (r#"{"access_token": "t", "expires_in": -1}"#, "Bearer t", Some(0)),
+            (r#"{"Access_Token": "t"}"#, "Bearer t", None),
             ("access_token=t%2B&token_type=bearer&expires_in=60\n", "Bearer t+", Some(60)),
         ] {
             let token = parse_token(body.as_bytes(), String::new(), now).expect(body);

@@ -87,7 +87,11 @@ impl HttpSession {
     pub async fn send(&mut self, request: HttpRequestHead<'_>) -> Result<HttpResponse, HttpClientError> {
         let authorization = credentials::authorization(&self.client).await?;
         let client = Arc::clone(&self.client);
-        self.send_with(request, authorization, client.signer.as_ref()).await
+        let response = self.send_with(request, authorization, client.signer.as_ref()).await?;
+        if response.status() == StatusCode::UNAUTHORIZED {
+            crate::oauth2::record_refusal(&client, std::time::Instant::now()).await;
+        }
+        Ok(response)
     }
 
     /// Sends a request on behalf of someone else: as [`send`](Self::send), but never with the configuration's `Authorization`.

@@ -11,6 +11,7 @@ use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+pub(crate) use followed::REJECTED_FILES;
 pub use followed::{FollowedFiles, FollowedValue};
 pub use glob::expand;
 

@@ -24,6 +24,9 @@ pub(crate) fn register(metrics: &MetricsRegistry, role: &'static str) {
     ];
     metrics.register(|registry| {
         registry.register("norn_build", "Build information of this process", Info::new(metadata));
+        let help =
+            "Secrets and settings that keep their previous value, because their changed files are invalid";
+        registry.register("norn_files_rejected", help, crate::files::REJECTED_FILES.clone());
         registry.register_collector(Box::new(ProcessCollector));
     });
 }

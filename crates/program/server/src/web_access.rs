@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, anyhow, bail};
 use config::http_client::TlsVersion;
@@ -53,10 +54,15 @@ impl WebAccess {
             None => new_token().map_err(anyhow::Error::from),
         };
         let token = token.map_err(|error| to_error(&service::chain(&*error)))?;
+        let was_protected = AtomicBool::new(false);
         let make = move |files: &mut FollowedFiles| -> Result<_, FatalError> {
             let Some(file) = &file else { return Ok(AccessRules::default()) };
             let (rules, warnings) = read(file, files)?;
             warnings.iter().for_each(|warning| warn!(warning, "web configuration"));
+            let is_protected = rules.needs_certificate || !rules.users.is_empty();
+            if was_protected.swap(is_protected, Ordering::Relaxed) && !is_protected {
+                warn!(file = %file.display(), "the web configuration no longer asks for a password or a certificate");
+            }
             Ok(rules)
         };
         let rules = Arc::new(

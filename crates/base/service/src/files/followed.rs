@@ -4,16 +4,43 @@ use std::convert::Infallible;
 use std::fmt::{self, Display};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use tokio_util::sync::CancellationToken;
 
 use super::{FileFingerprint, fingerprint};
 
 /// Interval for checking the files: changes are applied within a second.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+type GaugeByKind = Family<[(&'static str, &'static str); 1], Gauge>;
+
+/// How many values are older than their files. It belongs to the process, since clients far from any registry follow files.
+pub(crate) static REJECTED_FILES: LazyLock<GaugeByKind> = LazyLock::new(Family::default);
+
+/// An invalid change, which counts in [`REJECTED_FILES`] until it is dropped.
+struct RejectedChange {
+    reason: String,
+    gauge: Gauge,
+}
+
+impl RejectedChange {
+    fn new(what: &'static str, reason: String) -> Self {
+        let gauge = REJECTED_FILES.get_or_create(&[("kind", what)]).clone();
+        gauge.inc();
+        Self { reason, gauge }
+    }
+}
+
+impl Drop for RejectedChange {
+    fn drop(&mut self) {
+        self.gauge.dec();
+    }
+}
 
 /// Reads files for a [`FollowedValue`] value, and records them.
 #[derive(Debug, Default)]
@@ -53,7 +80,7 @@ pub struct FollowedValue<T> {
     make: Box<MakeValue<T>>,
     current: RwLock<Arc<T>>,
     files: Mutex<FollowedFiles>,
-    last_error: Mutex<Option<String>>,
+    last_error: Mutex<Option<RejectedChange>>,
 }
 
 impl<T> fmt::Debug for FollowedValue<T> {
@@ -102,8 +129,15 @@ impl<T> FollowedValue<T> {
                 tracing::info!("{} reloaded", self.what);
             }
             Err(reason) => {
-                if self.last_error.lock().replace(reason.clone()).as_ref() != Some(&reason) {
-                    tracing::error!(error = reason, "{} not reloaded; keeping the previous one", self.what);
+                let before = self.last_error.lock().replace(RejectedChange::new(self.what, reason.clone()));
+                if before.is_none_or(|before| before.reason != reason) {
+                    let paths: Vec<_> = read.0.iter().map(|(path, _)| path).collect();
+                    tracing::error!(
+                        error = reason,
+                        ?paths,
+                        "{} not reloaded; keeping the previous one",
+                        self.what
+                    );
                 }
             }
         }
@@ -159,6 +193,8 @@ mod tests {
             }
             followed.look();
             assert_eq!(*followed.get(), expected, "{text:?}");
+            let rejected = REJECTED_FILES.get_or_create(&[("kind", "number")]).get();
+            assert_eq!(rejected, i64::from(matches!(text, None | Some("none"))), "{text:?}");
         }
     }
 }
