@@ -25,10 +25,10 @@ fn receiver(name: &str, address: &str, age_limit: &str) -> Value {
 }
 
 /// Writes a configuration, and returns its flag.
-fn configure(dir: &Path, region: &str, receivers: &[Value], more: &str) -> String {
+fn configure(dir: &Path, region: &str, receivers: &[Value]) -> String {
     let file = dir.join("norn.yml");
     let text = format!(
-        "{NO_SCRAPES}global: {{external_labels: {{region: {region}}}}}\nremote_write: {}\n{more}",
+        "{NO_SCRAPES}global: {{external_labels: {{region: {region}}}}}\nremote_write: {}\n",
         json!(receivers)
     );
     fs::write(&file, text).expect("a file");
@@ -87,12 +87,20 @@ async fn a_backlog_survives_restarts_a_lost_disk_and_a_split() {
     let link = NetworkRelay::start(&hub.address).await;
     link.set(LinkQuality::Cut);
     let receivers = [receiver("hub", &link.address, "0s")];
-    let config = configure(near.path(), "east", &receivers, "norn: {cluster: {shards: 1, split_series: 30}}");
+    let config = configure(near.path(), "east", &receivers);
     let mut cluster =
         LocalCluster::start(near.path(), &[config, format!("--storage.block-duration={WINDOW_MS}ms")]).await;
     let remote = cluster.remote("ingester-0");
     let first_ms = write(&remote, exact_now_ms()).await;
     let mut times_ms = vec![first_ms];
+    let ingesters = ["ingester-0", "ingester-1", "ingester-2"];
+    for name in ingesters {
+        cluster.kill(name).await;
+        let file = cluster.configuration(name);
+        let text = fs::read_to_string(&file).expect("the launcher wrote it");
+        fs::write(file, text.replace("shards: 3", "shards: 4")).expect("a file");
+    }
+    ingesters.iter().for_each(|name| cluster.begin_again(name));
     until("three published windows, and a block of a new shard", async || {
         times_ms.push(write(&remote, exact_now_ms()).await);
         let state = cluster.control_state().await?;
@@ -104,12 +112,9 @@ async fn a_backlog_survives_restarts_a_lost_disk_and_a_split() {
     .await;
     times_ms.push(write(&remote, first_ms - 60_000).await);
 
-    let ingesters = ["ingester-0", "ingester-1", "ingester-2"];
-    for name in ingesters {
-        cluster.kill(name).await;
-    }
+    cluster.kill("ingester-2").await;
     fs::remove_dir_all(cluster.configuration("ingester-2").with_file_name("data")).expect("its disk");
-    ingesters.iter().for_each(|name| cluster.begin_again(name));
+    cluster.begin_again("ingester-2");
     times_ms.push(write(&remote, exact_now_ms()).await);
     times_ms.push(write(&remote, first_ms - 1).await);
 
@@ -126,9 +131,9 @@ async fn two_clusters_that_send_to_each_other_do_not_loop() {
         ["peer", "filtered"].map(|name| receiver(name, &format!("127.0.0.1:{port}"), "0s"));
     filtered["write_relabel_configs"] =
         json!([{"source_labels": ["region"], "regex": "east", "action": "drop"}]);
-    let config = configure(far.path(), "west", &[peer, filtered], "");
+    let config = configure(far.path(), "west", &[peer, filtered]);
     let west = NornProcess::standalone(far.path(), free_ports(1), &[&config]).await;
-    let config = configure(near.path(), "east", &[receiver("peer", &west.address, "0s")], "");
+    let config = configure(near.path(), "east", &[receiver("peer", &west.address, "0s")]);
     let east = NornProcess::standalone(near.path(), port, &[&config]).await;
     let mut times_ms = Vec::new();
     // An echo that was sent again would show in the counts of the next turn.
@@ -152,12 +157,9 @@ async fn what_is_skipped_is_named_and_a_dead_receiver_raises_the_alarm() {
     let link = NetworkRelay::start(&hub.address).await;
     link.set(LinkQuality::Stalled);
     let receivers = [receiver("hub", &hub.address, "10m"), receiver("stalled", &link.address, "2s")];
-    let norn = NornProcess::standalone(
-        near.path(),
-        free_ports(1),
-        &[&configure(near.path(), "east", &receivers, "")],
-    )
-    .await;
+    let norn =
+        NornProcess::standalone(near.path(), free_ports(1), &[&configure(near.path(), "east", &receivers)])
+            .await;
     let api = norn.api();
     let remote = RemoteWriter::new(&norn.address);
     let now_ms = write(&remote, exact_now_ms()).await;
@@ -175,7 +177,7 @@ async fn what_is_skipped_is_named_and_a_dead_receiver_raises_the_alarm() {
     wait_for_metric(&api, "norn_remote_write_samples_refused_total{remote_name=\"hub\"} 1").await;
     wait_for_metric(&api, "norn_alarm_causes{alarm=\"NornRemoteWriteBehind\"} 1").await;
 
-    configure(near.path(), "east", &receivers[..1], "");
+    configure(near.path(), "east", &receivers[..1]);
     norn.signal("HUP");
     wait_for_status(&api, "/1", None).await;
     wait_for_metric(&api, "norn_remote_write_behind_seconds{remote_name=\"hub\",shard=\"1\"} 0").await;
