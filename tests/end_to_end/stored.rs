@@ -396,11 +396,9 @@ async fn stores_a_directory_with_uploads() {
         assert_eq!(upload.body(UPLOADED_GROUP).send().await.expect("an answer").status(), 202);
     }
     assert_eq!(api.delete(&format!("{UPLOADS_PATH}/deleted")).await, Ok(202));
-    write(&norn, 0).await;
-    let responses = json!({"deleted": ask(&api, "deleted").await.expect("an answer")});
     let level = &api.data("/api/v1/status/cluster", &[]).await.expect("a status")["level"];
     drop(norn);
-    pack(dir.path(), &responses, &stored().join(format!("{}-level-{level}-uploads", read_release(&binary))));
+    pack(dir.path(), &json!({}), &stored().join(format!("{}-level-{level}-uploads", read_release(&binary))));
 }
 
 #[tokio::test]

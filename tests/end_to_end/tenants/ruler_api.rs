@@ -173,16 +173,13 @@ async fn groups_and_their_alerts_outlive_an_edit_the_leader_and_the_ruler() {
 async fn groups_come_back_from_the_bucket_and_from_a_backup() {
     let dir = tempfile::tempdir().expect("a directory");
     configure(dir.path(), "", "", GRANT);
-    let start = async |bucket| {
-        NornProcess::standalone(dir.path(), free_ports(1), &[FLAGS[0], ENABLE, SHIP_EACH_SECOND, bucket])
-            .await
-    };
-    let mut lost = start("--objstore.dir=bucket").await;
+    let flags = [FLAGS[0], ENABLE, SHIP_EACH_SECOND];
+    let mut lost = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
     let group = "name: kept\nrules: [{alert: Survivor, expr: vector(1)}]";
     TenantClient::for_tenant(&lost.address, "a").upload("/n", group).await;
     until("a manifest with the group", async || {
         let manifests =
-            fs::read_dir(dir.path().join("bucket/manifest")).map_err(|error| error.to_string())?;
+            fs::read_dir(dir.path().join("data/objects/manifest")).map_err(|error| error.to_string())?;
         let paths = manifests.flatten().map(|file| file.path());
         let complete = paths.filter(|path| path.extension().is_some_and(|extension| extension == "json"));
         let mut texts = complete.filter_map(|path| fs::read_to_string(path).ok());
@@ -190,12 +187,17 @@ async fn groups_come_back_from_the_bucket_and_from_a_backup() {
     })
     .await;
     lost.kill();
+    let objects = dir.path().join("data/objects");
+    fs::rename(&objects, dir.path().join("bucket")).expect("nothing runs there");
     run_norn(dir.path(), "backup --objstore.dir=bucket --to.dir=backup").await.expect("a backup");
 
-    for bucket in ["--objstore.dir=backup", "--objstore.dir=bucket"] {
+    for bucket in ["backup", "bucket"] {
         fs::remove_dir_all(dir.path().join("data")).expect("nothing runs there");
-        until("an approved recovery", async || recover_bucket(dir.path(), &[bucket, "--yes"]).await).await;
-        let mut norn = start(bucket).await;
+        fs::create_dir(dir.path().join("data")).expect("a directory");
+        fs::rename(dir.path().join(bucket), &objects).expect("nothing runs there");
+        let recover = ["--objstore.dir=data/objects", "--yes"];
+        until("an approved recovery", async || recover_bucket(dir.path(), &recover).await).await;
+        let mut norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
         let own = TenantClient::for_tenant(&norn.address, "a");
         assert_eq!(own.list_uploads().await, json!({"n": [read_yaml(group)]}), "{bucket}");
         own.until_firing("1e+00").await;
