@@ -27,7 +27,7 @@ scrape_configs:
   - {metric_relabel_configs: [{source_labels: [__name__], regex: disk_used, target_label: __name__, replacement: renamed}],
      job_name: often, scrape_interval: 1s, static_configs: [{targets: [FIRST]}]}
   - {job_name: whole, static_configs: [{targets: [FIRST]}]}
-  - {job_name: probed, params: {module: [a]}, static_configs: [{targets: [FIRST]}]}
+  - {job_name: probed, sample_limit: 900, params: {module: [a]}, static_configs: [{targets: [FIRST]}]}
   - {job_name: detailed, static_configs: [{targets: [FIRST]}]}
 ";
 
@@ -47,7 +47,8 @@ groups:
 ";
 
 /// What is replaced in the two files, and the cause and the words with which it must be reported.
-const MISTAKES: [(&str, &str, &str, &str); 19] = [
+const MISTAKES: [(&str, &str, &str, &str); 20] = [
+    ("sample_limit: 900, ", "", "setting_differs", "900 in OLD, 0 in NEW"),
     ("prefix: /paging", "prefix: /other", "outputs_differ", "/paging"),
     ("target_label: tier", "target_label: rank", "outputs_differ", "alert_relabel_configs"),
     ("replacement: renamed", "replacement: unwanted", "series_added", "unwanted"),

@@ -2,7 +2,7 @@
 //!
 //! Before the switch only the old server sends, and afterwards only the new one. So an output can differ only while both have it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -22,18 +22,34 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
     if [alerting.old, alerting.new].iter().all(|section| list(&section["alertmanagers"]).next().is_some()) {
         compare_relabeling("alert_relabel_configs", alerting, report);
     }
-    for old in list(&old.file["remote_write"]) {
-        let subject = format!("remote write to {}", name_receiver(old));
-        let reason =
-            match list(&new.file["remote_write"]).find(|new| name_receiver(new) == name_receiver(old)) {
-                Some(new) => {
-                    compare_relabeling("write_relabel_configs", Sides { old, new }, report);
-                    "both send there, which gives false counter resets unless the receiver tells them apart"
-                }
-                None if is_new_server(old, comparison) => continue,
-                None => "only OLD sends there: move it to NEW at the switch",
-            };
-        report.add_not_compared(Outputs, &subject, reason);
+    compare_receivers(comparison, report);
+}
+
+fn compare_receivers(comparison: &Comparison<'_>, report: &mut ComparisonReport) {
+    let Sides { old, new } = &comparison.servers.settings;
+    let receivers: Sides<BTreeMap<&str, &Value>> = Sides { old, new }.map(|side| {
+        list(&side.file["remote_write"]).map(|receiver| (name_receiver(receiver), receiver)).collect()
+    });
+    let added = receivers.new.keys().find(|url| !receivers.old.contains_key(*url));
+    for (url, &old) in receivers.old.iter().filter(|(_, old)| !is_new_server(old, comparison)) {
+        let subject = format!("remote write to {url}");
+        match (receivers.new.get(url), added) {
+            (Some(&new), _) => {
+                compare_relabeling("write_relabel_configs", Sides { old, new }, report);
+                let reason =
+                    "both send there, which gives false counter resets unless the receiver tells them apart";
+                report.add_not_compared(Outputs, &subject, reason);
+            }
+            (None, Some(other)) => {
+                let detail = format!("NEW does not send there, but to {other}");
+                report.add_difference(Outputs, Cause::OutputsDiffer, &subject, detail);
+            }
+            (None, None) => report.add_not_compared(
+                Outputs,
+                &subject,
+                "only OLD sends there: move it to NEW at the switch",
+            ),
+        }
     }
 }
 
