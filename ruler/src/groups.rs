@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use service::ServiceContext;
 use session::ClusterSession;
 use storage::{Appender, MemoryPool};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -29,7 +29,7 @@ use crate::recorder::GroupRecorder;
 use crate::schedule::GroupSchedule;
 use crate::senders::AlertSenders;
 use crate::status::{GroupStatus, SharedStatus};
-use crate::worker::{GroupWorker, WorkerSignals};
+use crate::worker::{GroupWorker, TAKEOVERS_AT_ONCE_MAX, WorkerSignals};
 use crate::{AlertSettings, RulerConfig};
 
 /// The dependencies that all workers share.
@@ -51,6 +51,7 @@ pub(crate) struct WorkerPorts {
 pub(crate) struct GroupWorkers {
     pub(crate) ports: WorkerPorts,
     rules: Mutex<RunningRules>,
+    takeovers: Arc<Semaphore>,
 }
 
 /// The configured rules, and their running workers.
@@ -109,7 +110,7 @@ impl GroupWorkers {
             uploads: BTreeMap::new(),
             running: Vec::new(),
         };
-        Self { ports, rules: Mutex::new(rules) }
+        Self { ports, rules: Mutex::new(rules), takeovers: Arc::new(Semaphore::new(TAKEOVERS_AT_ONCE_MAX)) }
     }
 
     /// Returns all groups with their local evaluation status, ordered by file and position.
@@ -300,7 +301,13 @@ impl GroupWorkers {
             recorder,
             Arc::clone(&self.ports.memory),
         );
-        GroupWorker { evaluator, schedule, lease: group.lease(), catch_up }
+        GroupWorker {
+            evaluator,
+            schedule,
+            lease: group.lease(),
+            catch_up,
+            takeovers: Arc::clone(&self.takeovers),
+        }
     }
 }
 

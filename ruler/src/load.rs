@@ -1,6 +1,6 @@
 //! Reads all rule files, and reports all their errors.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,16 +101,44 @@ impl LoadedGroup {
 
 /// All groups of this ruler, for those that depend on others; clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct ConfiguredGroups(Arc<Mutex<Arc<[Arc<LoadedGroup>]>>>);
+pub(crate) struct ConfiguredGroups(Arc<Mutex<Arc<GroupIndex>>>);
+
+/// Finds groups by their lease and by what they record, so that not each of thousands searches all others after an edit.
+#[derive(Default)]
+pub(crate) struct GroupIndex {
+    pub(crate) groups: Arc<[Arc<LoadedGroup>]>,
+    /// Positions in `groups`.
+    pub(crate) by_lease: HashMap<String, usize>,
+    /// The positions of the groups that record each metric.
+    pub(crate) writers: HashMap<String, Vec<usize>>,
+}
+
+impl GroupIndex {
+    pub(crate) fn new(groups: Arc<[Arc<LoadedGroup>]>) -> Self {
+        let mut index = Self { groups, ..Self::default() };
+        for (position, group) in index.groups.iter().enumerate() {
+            index.by_lease.insert(group.lease(), position);
+            for rule in group.recording_rules() {
+                index.writers.entry(rule.record.clone()).or_default().push(position);
+            }
+        }
+        index
+    }
+}
 
 impl ConfiguredGroups {
     /// Returns the groups in the order of their files: the same allocation until they are replaced.
     pub(crate) fn get(&self) -> Arc<[Arc<LoadedGroup>]> {
+        Arc::clone(&self.0.lock().groups)
+    }
+
+    pub(crate) fn index(&self) -> Arc<GroupIndex> {
         Arc::clone(&self.0.lock())
     }
 
     pub(crate) fn set(&self, groups: Arc<[Arc<LoadedGroup>]>) {
-        *self.0.lock() = groups;
+        let index = Arc::new(GroupIndex::new(groups));
+        *self.0.lock() = index;
     }
 }
 

@@ -9,7 +9,7 @@ use cluster::{ControlState, LeaseFence};
 use model::{Epoch, NodeId, TimestampMs};
 use service::chain;
 use session::LiveMembership;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -27,6 +27,12 @@ pub(crate) const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The longest pause while a group waits for memory. Each attempt has the notifiers renew all its alerts.
 const MEMORY_PAUSE_MAX: Duration = Duration::from_secs(15);
+/// How many groups of a ruler ask for their lease or their state at once. Thousands of calls would delay its heartbeats until it
+/// lost all groups again.
+pub(crate) const TAKEOVERS_AT_ONCE_MAX: usize = 64;
+/// A worker pauses this long for each lease of the cluster between two looks at the control state. So all workers together look
+/// at most 4,000 times a second, however fast that state changes.
+const LOOK_PAUSE_PER_LEASE: Duration = Duration::from_micros(250);
 
 /// One group's worker.
 pub(crate) struct GroupWorker {
@@ -34,6 +40,7 @@ pub(crate) struct GroupWorker {
     pub(crate) schedule: GroupSchedule,
     pub(crate) lease: String,
     pub(crate) catch_up: GroupCatchUp,
+    pub(crate) takeovers: Arc<Semaphore>,
 }
 
 /// The right to evaluate.
@@ -120,7 +127,6 @@ impl GroupWorker {
     /// Waits until this ruler holds the group, and the local control state shows it.
     async fn wait_until_held(&self) -> GroupLease {
         let session = &self.evaluator.session;
-        let mut states = session.watch();
         let mut left_over_among = Vec::new();
         loop {
             let Some(membership) = session.membership() else {
@@ -132,20 +138,35 @@ impl GroupWorker {
                 GroupAssignment::GiveBack(epoch) => self.give_back(epoch).await,
                 GroupAssignment::Take => self.request_lease().await,
                 GroupAssignment::TakeLater => {
-                    let taken = states.wait_for(|state| !self.is_left_over(state, membership));
+                    let taken = self.wait_for_state(|state| !self.is_left_over(state, membership));
                     if tokio::time::timeout(TAKE_LATER_GRACE, taken).await.is_err() {
                         left_over_among = live_rulers(&session.state());
                         self.request_lease().await;
                     }
                 }
                 GroupAssignment::Wait => {
-                    let free = states.wait_for(|state| {
+                    let free = self.wait_for_state(|state| {
                         self.assignment_of(state, membership, &[]) != GroupAssignment::Wait
                     });
                     // The limit bounds how long a lapsed membership goes unnoticed here.
                     drop(tokio::time::timeout(TAKE_LATER_GRACE, free).await);
                 }
             }
+        }
+    }
+
+    /// Waits for a control state that meets a condition.
+    async fn wait_for_state(&self, is_met: impl Fn(&ControlState) -> bool) -> Arc<ControlState> {
+        let mut states = self.evaluator.session.watch();
+        loop {
+            let state = Arc::clone(&states.borrow_and_update());
+            if is_met(&state) {
+                return state;
+            }
+            let pause = LOOK_PAUSE_PER_LEASE * state.leases.len() as u32;
+            drop(state);
+            tokio::time::sleep(pause).await;
+            states.changed().await.expect("the sender lives as long as the session");
         }
     }
 
@@ -164,6 +185,7 @@ impl GroupWorker {
 
     /// Asks for the lease; the control state shows afterwards whether it was given.
     async fn request_lease(&self) {
+        let _permit = self.takeovers.acquire().await.expect("nothing closes the semaphore");
         if let Err(error) = self.evaluator.session.take_lease(&self.lease).await {
             info!(lease = self.lease, error = chain(&error), "cannot acquire the lease of a rule group");
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -183,7 +205,7 @@ impl GroupWorker {
 
     /// Takes over the former holder's state; `false` when the group is no longer this ruler's.
     async fn begin(&mut self, held: &GroupLease) -> bool {
-        while let Err(error) = self.evaluator.begin(held.epoch).await {
+        while let Err(error) = self.load_state(held.epoch).await {
             let is_memory_short = matches!(error, TakeoverError::Memory { .. });
             let error = chain(&error);
             if is_memory_short {
@@ -203,6 +225,11 @@ impl GroupWorker {
             }
         }
         true
+    }
+
+    async fn load_state(&mut self, epoch: Epoch) -> Result<(), TakeoverError> {
+        let _permit = self.takeovers.acquire().await.expect("nothing closes the semaphore");
+        self.evaluator.begin(epoch).await
     }
 
     async fn evaluate_and_keep_firing(&mut self, held: &GroupLease, notices: &HeldNotices) {
@@ -228,6 +255,17 @@ impl GroupWorker {
                     return;
                 }
             };
+            // The lease may have ended since the last look at the control state.
+            if self
+                .evaluator
+                .session
+                .state()
+                .leases
+                .get(&self.lease)
+                .is_none_or(|lease| lease.epoch != held.epoch)
+            {
+                return;
+            }
             let began = tokio::time::Instant::now();
             // The group is not given back meanwhile, since its next holder would begin after this slot.
             tokio::time::sleep(self.schedule.time_to_scrapes(due_ms, TimestampMs::now())).await;
@@ -244,17 +282,16 @@ impl GroupWorker {
 
     /// Returns `None` once another ruler has the lease, or the lease's epoch once it should be given back.
     async fn until_not_held(&self, held: &GroupLease) -> Option<Epoch> {
-        let mut states = self.evaluator.session.watch();
-        let state = states
-            .wait_for(|state| {
+        let state = self
+            .wait_for_state(|state| {
                 !matches!(
                     self.assignment_of(state, held.membership, &held.left_over_among),
                     GroupAssignment::Hold(_)
                 )
             })
             .await;
-        match state.map(|state| self.assignment_of(&state, held.membership, &held.left_over_among)) {
-            Ok(GroupAssignment::GiveBack(epoch)) => Some(epoch),
+        match self.assignment_of(&state, held.membership, &held.left_over_among) {
+            GroupAssignment::GiveBack(epoch) => Some(epoch),
             _ => None,
         }
     }

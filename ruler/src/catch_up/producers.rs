@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::evidence::OutageEvidence;
-use crate::load::{ConfiguredGroups, LoadedGroup};
+use crate::load::{ConfiguredGroups, GroupIndex, LoadedGroup};
 
 /// How long a group waits for producers that do not advance. It then gives up those slots.
 const WAIT_MAX: Duration = Duration::from_secs(600);
@@ -61,11 +61,11 @@ impl GroupProducers {
 
     /// Reads the progress of all producers. Returns the slots that read results which were added since the last call.
     pub(super) async fn read(&mut self, session: &ClusterSession) -> Vec<TimeRange> {
-        let groups = self.configured.get();
-        if !Arc::ptr_eq(&groups, &self.groups) {
-            self.producers = find_producers(&self.group, &groups);
-            self.followed_ms.retain(|lease, _| groups.iter().any(|group| group.lease() == *lease));
-            self.groups = groups;
+        let index = self.configured.index();
+        if !Arc::ptr_eq(&index.groups, &self.groups) {
+            self.producers = find_producers(&self.group, &index);
+            self.followed_ms.retain(|lease, _| index.by_lease.contains_key(lease));
+            self.groups = Arc::clone(&index.groups);
         }
         let mut changed = Vec::new();
         let mut reached_ms = TimestampMs::MAX;
@@ -146,13 +146,9 @@ impl GroupProducers {
     }
 }
 
-fn find_producers(group: &LoadedGroup, groups: &[Arc<LoadedGroup>]) -> Vec<Producer> {
-    let is_own = |other: &Arc<LoadedGroup>| other.file == group.file && other.name == group.name;
-    let Some(own) = groups.iter().position(is_own) else { return Vec::new() };
-    let mut writers: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-    for (index, group) in groups.iter().enumerate() {
-        group.recording_rules().for_each(|rule| writers.entry(&rule.record).or_default().push(index));
-    }
+fn find_producers(group: &LoadedGroup, configured: &GroupIndex) -> Vec<Producer> {
+    let GroupIndex { groups, by_lease, writers } = configured;
+    let Some(&own) = by_lease.get(&group.lease()) else { return Vec::new() };
     let read_by = |index: usize| -> BTreeSet<usize> {
         groups[index].recording_inputs().filter_map(|metric| writers.get(metric)).flatten().copied().collect()
     };
@@ -192,7 +188,7 @@ mod tests {
         };
         let groups: Vec<_> = resolve(&file, &RulerConfig::default()).map(Arc::new).collect();
         let producers = |index: usize| {
-            let producers = find_producers(&groups[index], &groups);
+            let producers = find_producers(&groups[index], &GroupIndex::new(groups.clone().into()));
             producers
                 .iter()
                 .map(|producer| format!("{} {}", producer.group.name, producer.is_awaited))

@@ -131,21 +131,31 @@ fn absorb(
         StateUpdate::Command(after, _) if after <= version => return Ok(()),
         StateUpdate::Command(after, bytes) => {
             let command = ControlCommand::decode_at(&bytes, level)?;
-            let mut next = (**state.borrow()).clone();
-            next.apply(command);
-            if next.version != after {
-                warn!(
-                    expected = next.version,
-                    got = after,
-                    "control stream has a gap; starting from a snapshot"
-                );
-                state.send_replace(Arc::new(ControlState::default()));
-                return Err(broken("gap in the stream"));
-            }
-            next
+            return apply_command(command, after, state);
         }
     };
     state.send_replace(Arc::new(next));
+    Ok(())
+}
+
+/// Changes the state in place unless somebody holds it: with thousands of leases, a copy costs far more than a command.
+fn apply_command(
+    command: ControlCommand,
+    after: u64,
+    state: &watch::Sender<Arc<ControlState>>,
+) -> Result<(), StateStreamError> {
+    let mut expected = after;
+    state.send_modify(|state| {
+        Arc::make_mut(state).apply(command);
+        expected = state.version;
+        if expected != after {
+            *state = Arc::default();
+        }
+    });
+    if expected != after {
+        warn!(expected, got = after, "control stream has a gap; starting from a snapshot");
+        return Err(broken("gap in the stream"));
+    }
     Ok(())
 }
 
