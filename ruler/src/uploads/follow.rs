@@ -111,8 +111,6 @@ enum LoadError {
     Invalid(#[from] config::ConfigError),
     #[error("it is a tenant's, and this ruler has no norn.access_file")]
     NoAccessFile,
-    #[error("its tenant's name is now a value of another tenant in norn.access_file")]
-    NoTenant,
 }
 
 fn make_key(group: &UploadedGroup) -> UploadKey {
@@ -123,9 +121,9 @@ fn make_key(group: &UploadedGroup) -> UploadKey {
 fn load_group(group: &UploadedGroup, tenants: Option<&Tenants>) -> Result<NamedFile, LoadError> {
     let name = group.namespace.file_name();
     let mut file = uploads::parse_group(&group.text)?;
-    let Some(tenant) = &group.namespace.tenant else { return Ok(NamedFile { name, file, owner: None }) };
+    let Some(value) = &group.namespace.tenant else { return Ok(NamedFile { name, file, owner: None }) };
     let tenants = tenants.ok_or(LoadError::NoAccessFile)?;
-    let owner = tenants.confine_upload(tenant, &group.namespace.name).ok_or(LoadError::NoTenant)?;
+    let owner = tenants.confine_upload(value);
     for rule in file.groups.iter_mut().flat_map(|group| &mut group.rules) {
         let labels = match rule {
             RuleConfig::Recording(rule) => &mut rule.labels,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use access::Caller;
 use axum::extract::{Path, Request, State};
 use axum::response::{IntoResponse as _, Response};
+use cluster::UploadedGroup;
 use cluster::uploaded_rules::GROUP_BYTES_MAX;
-use cluster::{RuleNamespace, UploadedGroup};
 use config::rules::uploads;
 use http::header::CONTENT_TYPE;
 use http::{Method, StatusCode};
@@ -19,7 +19,8 @@ use serde_json::json;
 use service::{ServiceContext, chain};
 use tracing::warn;
 
-use super::store::{RuleStore, UploadError, choose_tenant};
+use super::owner::check_tenant;
+use super::store::{RuleStore, UploadError};
 
 /// The longest reason in a response and in the log.
 const REASON_BYTES_MAX: usize = 4096;
@@ -104,11 +105,10 @@ async fn answer(
     path: RulesPath,
     request: Request,
 ) -> Result<Response, UploadError> {
-    let tenant = choose_tenant(caller)?;
-    let Some(name) = path.namespace else {
-        return Ok(list_groups(store.read().await?.tenant_groups(tenant.as_deref())));
+    check_tenant(caller, request.headers())?;
+    let Some(namespace) = path.namespace.as_deref() else {
+        return Ok(list_groups(&store.list(caller, None).await?));
     };
-    let namespace = RuleNamespace { tenant, name };
     let (head, body) = request.into_parts();
     match (head.method, path.group) {
         (Method::POST, _) => {
@@ -118,10 +118,11 @@ async fn answer(
             Ok(accept(store.put(caller, namespace, text.to_owned()).await?))
         }
         (Method::DELETE, group) => store.delete(caller, namespace, group).await.map(|()| accept(Vec::new())),
-        (_, None) => Ok(list_groups(store.read().await?.namespace_groups(&namespace))),
-        (_, Some(group)) => {
-            let rules = store.read().await?;
-            Ok(send_yaml(rules.get(&namespace, &group).ok_or(UploadError::NoGroup)?.text.clone()))
+        (_, None) => Ok(list_groups(&store.list(caller, Some(namespace)).await?)),
+        (_, Some(name)) => {
+            let groups = store.list(caller, Some(namespace)).await?;
+            let group = groups.iter().find(|group| group.name == name).ok_or(UploadError::NoGroup)?;
+            Ok(send_yaml(group.text.clone()))
         }
     }
 }

@@ -3,13 +3,12 @@
 //! Every request begins with a state that the control leader has confirmed. Clients delete and upload by what they read, so an
 //! error is better than an old list.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use access::{Caller, TENANT_HEADERS, TenantLimit};
-use cluster::{
-    ClusterLevel, ControlCommand, RuleNamespace, RulesChange, StateError, UploadedGroup, UploadedRules,
-};
-use config::rules::{RuleFile, uploads};
+use access::{Caller, TenantLimit};
+use cluster::{ClusterLevel, ControlCommand, RulesChange, StateError, UploadedGroup};
+use config::rules::{RuleFile, RuleGroup, uploads};
 use model::time::format_duration_ms;
 use promql::ParserOptions;
 use service::chain;
@@ -17,6 +16,7 @@ use session::{ClusterSession, SessionError};
 use tokio::sync::Semaphore;
 use tracing::info;
 
+use super::owner::{count_allowed_rules, find_groups, place_group};
 use crate::load::check_rules;
 
 /// The longest name of a namespace or a group. Alloy's namespaces have up to 360 bytes, and a key in YAML at most 1,024.
@@ -58,26 +58,28 @@ impl RuleStore {
         Self { session, parser, parsing: Arc::new(Semaphore::new(PARSING_MAX)) }
     }
 
-    /// Returns the groups of all tenants, with every change that was acknowledged before the call.
-    pub(super) async fn read(&self) -> Result<UploadedRules, UploadError> {
-        Ok(self.session.read_current_state().await?.uploaded_rules.clone())
+    /// Returns the caller's groups, of one namespace or of all, with every change that was acknowledged before the call.
+    pub(super) async fn list(
+        &self,
+        caller: &Caller,
+        namespace: Option<&str>,
+    ) -> Result<Vec<Arc<UploadedGroup>>, UploadError> {
+        Ok(find_groups(&self.session.read_current_state().await?.uploaded_rules, caller, namespace))
     }
 
     /// Stores a group unless it is unchanged, and returns warnings for the sender.
     pub(super) async fn put(
         &self,
         caller: &Caller,
-        namespace: RuleNamespace,
+        namespace: &str,
         body: String,
     ) -> Result<Vec<String>, UploadError> {
-        check_name("namespace", &namespace.name)?;
-        check_chosen_value(caller, &namespace.name)?;
+        check_name("namespace", namespace)?;
         let (text, mut file) = self.parse(body).await?;
         let parsed = file.groups.pop().expect("an upload has one group");
         check_name("group", &parsed.name)?;
         file.warnings.extend(warn_of_interval(caller, parsed.interval_ms));
-        let group = UploadedGroup { namespace, name: parsed.name, rules: parsed.rules.len(), text };
-        self.commit_group(caller, group).await.inspect_err(|error| {
+        self.commit_group(caller, namespace, parsed, text).await.inspect_err(|error| {
             if let UploadError::Refused(StateError::Limit(message)) = error {
                 caller.count_refusal(TenantLimit::Rules, message);
             }
@@ -89,18 +91,21 @@ impl RuleStore {
     pub(super) async fn delete(
         &self,
         caller: &Caller,
-        namespace: RuleNamespace,
+        namespace: &str,
         group: Option<String>,
     ) -> Result<(), UploadError> {
-        let rules = self.read().await?;
-        match &group {
-            Some(name) if rules.get(&namespace, name).is_none() => return Err(UploadError::NoGroup),
-            None if rules.namespace_groups(&namespace).is_empty() => return Err(UploadError::NoNamespace),
-            _ => {}
+        let mut stored = self.list(caller, Some(namespace)).await?;
+        stored.retain(|stored| group.as_ref().is_none_or(|name| *name == stored.name));
+        if stored.is_empty() {
+            return Err(if group.is_some() { UploadError::NoGroup } else { UploadError::NoNamespace });
         }
-        let file = namespace.file_name();
-        self.commit(RulesChange::Delete { namespace, group: group.clone() }).await?;
-        info!(caller = caller.name(), file, group, "uploaded rules deleted");
+        // After two tenants were joined, each of their values may have a namespace of this name.
+        let namespaces: BTreeSet<_> = stored.iter().map(|stored| stored.namespace.clone()).collect();
+        for namespace in namespaces {
+            let file = namespace.file_name();
+            self.commit(RulesChange::Delete { namespace, group: group.clone() }).await?;
+            info!(caller = caller.name(), file, group, "uploaded rules deleted");
+        }
         Ok(())
     }
 
@@ -117,15 +122,23 @@ impl RuleStore {
         .await?
     }
 
-    async fn commit_group(&self, caller: &Caller, group: UploadedGroup) -> Result<(), UploadError> {
+    async fn commit_group(
+        &self,
+        caller: &Caller,
+        namespace: &str,
+        parsed: RuleGroup,
+        text: String,
+    ) -> Result<(), UploadError> {
         let state = self.session.read_current_state().await?;
         if state.level < ClusterLevel::UPLOADED_RULES {
             return Err(UploadError::OldLevel);
         }
+        let namespace = place_group(&state.uploaded_rules, caller, namespace, &parsed.name)?;
+        let group = UploadedGroup { namespace, name: parsed.name, rules: parsed.rules.len(), text };
         if state.uploaded_rules.get(&group.namespace, &group.name).is_some_and(|stored| **stored == group) {
             return Ok(());
         }
-        let rules_max = caller.limits().rules;
+        let rules_max = count_allowed_rules(&state.uploaded_rules, caller, &group.namespace);
         // The state checks this again, but a client that repeats a refused upload should not fill the log.
         state.uploaded_rules.check_put(&group, rules_max).map_err(UploadError::Refused)?;
         let file = group.namespace.file_name();
@@ -144,19 +157,6 @@ impl RuleStore {
     }
 }
 
-/// Returns the tenant whose groups a request is about; `None` for the platform.
-pub(super) fn choose_tenant(caller: &Caller) -> Result<Option<String>, UploadError> {
-    match caller.tenants() {
-        [] => Ok(None),
-        [tenant] => Ok(Some(tenant.to_string())),
-        several => Err(UploadError::Invalid(format!(
-            "rule groups belong to one tenant: choose one of {} with {}",
-            several.join(", "),
-            TENANT_HEADERS[0]
-        ))),
-    }
-}
-
 /// Clients and proxies resolve `.` and `..` in a path, so a group with such a name could not be deleted.
 fn check_name(what: &str, name: &str) -> Result<(), UploadError> {
     if name.len() > NAME_BYTES_MAX || name.contains(uploads::needs_escape) || matches!(name, "" | "." | "..")
@@ -166,19 +166,6 @@ fn check_name(what: &str, name: &str) -> Result<(), UploadError> {
         )));
     }
     Ok(())
-}
-
-/// A group reads one value of the tenants' label. Choosing it for the sender would silently leave out the series of the others.
-fn check_chosen_value(caller: &Caller, namespace: &str) -> Result<(), UploadError> {
-    let Some(own) = caller.own().limited() else { return Ok(()) };
-    if own.values().len() == 1 || namespace.split('/').any(|part| own.values().contains(part)) {
-        return Ok(());
-    }
-    let value = caller.default_value().unwrap_or_default();
-    Err(UploadError::Invalid(format!(
-        "this tenant has several values of the label {}, and a group reads one of them: name it in the namespace, as in {value} or {value}/{namespace}",
-        own.label()
-    )))
 }
 
 fn warn_of_interval(caller: &Caller, interval_ms: Option<u64>) -> Option<String> {

@@ -129,6 +129,8 @@ async fn uploads_are_checked_confined_and_read_back() {
         (&stranger, Method::GET, group_path, "", 404, "group does not exist"),
         (&stranger, Method::DELETE, group_path, "", 404, "group does not exist"),
         (&stranger, Method::DELETE, "/x%2Fy", "", 404, "namespace does not exist"),
+        (&own, Method::DELETE, "/x%2Fy/", "", 404, ""),
+        (&own, Method::DELETE, "//x%2Fy", "", 404, ""),
         (&reader, Method::DELETE, group_path, "", 403, "lacks the right rules"),
         (&reader, Method::GET, group_path, "", 200, GROUP),
     ] {
@@ -240,4 +242,42 @@ async fn the_command_makes_namespaces_equal_to_a_folder() {
         "NAMESPACE GROUP RULES data base g 1 web g 1"
     );
     assert_eq!(own.list_uploads().await["web"][0]["rules"][0]["for"], "2m");
+}
+
+#[tokio::test]
+async fn groups_stay_with_their_value_when_tenants_change() {
+    let dir = tempfile::tempdir().expect("a directory");
+    configure(dir.path(), "", "", &format!("{GRANT}tenants: {{pay: {{values: [pay, dev]}}}}"));
+    let mut norn = NornProcess::standalone(dir.path(), free_ports(1), &[FLAGS[0], ENABLE]).await;
+    let group = "name: g\nrules: [{alert: Always, expr: vector(1)}]";
+    for path in ["/pay", "/dev"] {
+        TenantClient::for_tenant(&norn.address, "pay").upload(path, group).await;
+    }
+    norn.kill();
+
+    let tenants = "tenants: {renamed: {values: [pay]}, other: {values: [dev]}}";
+    configure(dir.path(), "", "", &format!("{GRANT}{tenants}"));
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[FLAGS[0], ENABLE]).await;
+    for (tenant, namespace) in [("renamed", "pay"), ("other", "dev")] {
+        let client = TenantClient::for_tenant(&norn.address, tenant);
+        assert_eq!(client.list_uploads().await, json!({namespace: [read_yaml(group)]}));
+        client.until_firing("1e+00").await;
+        assert_eq!(client.call_ruler(Method::DELETE, &format!("/{namespace}"), "").await.0, 202);
+    }
+}
+
+#[tokio::test]
+async fn a_tenant_is_refused_without_an_access_file() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[ENABLE]).await;
+    TenantClient::for_tenant(&norn.address, "anonymous").upload("/n", GROUP).await;
+    let shop = TenantClient::for_tenant(&norn.address, "shop");
+    assert_eq!(shop.call_ruler(Method::DELETE, "/n", "").await.0, 400);
+
+    fs::write(dir.path().join("n.yml"), "groups: []").expect("a file");
+    for (tenant, code) in [("anonymous", 1), ("shop", 2)] {
+        let arguments = ["rules", "diff", "n.yml", "--url", shop.api.url(), "--tenant", tenant];
+        let output = norn_command().args(arguments).current_dir(dir.path()).output().expect("it starts");
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+    }
 }

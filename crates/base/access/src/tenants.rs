@@ -146,12 +146,9 @@ impl Tenants {
         Some(self.confine(tenant.unwrap_or(namespace), value.map_or(namespace, String::as_str)))
     }
 
-    /// Returns what a tenant's groups in a namespace of the ruler API are confined to: the first part of the namespace, between
-    /// slashes, that is a value of the tenant, or else its first value. `None` if it has no value.
-    pub fn confine_upload(&self, tenant: &str, namespace: &str) -> Option<NamespaceOwner> {
-        let values = self.values(tenant);
-        let named = namespace.split('/').find_map(|part| values.iter().find(|value| *value == part));
-        Some(self.confine(tenant, named.or(values.first())?))
+    /// Returns what uploaded rules are confined to: their value of the label, with the limits of the tenant that owns it now.
+    pub fn confine_upload(&self, value: &str) -> NamespaceOwner {
+        self.confine(self.owner(value).unwrap_or(value), value)
     }
 
     fn confine(&self, tenant: &str, value: &str) -> NamespaceOwner {
@@ -200,19 +197,13 @@ mod tests {
     }
 
     #[test]
-    fn an_upload_cannot_choose_the_value_of_another_tenant() {
+    fn an_upload_is_confined_even_in_a_namespace_of_the_platform() {
         let text = "{platform_namespaces: [monitoring], tenants: {payments: {values: [pay, pay-dev]}}, \
                     grants: [{user: a, tenants: all, may: [rules]}]}";
         let tenants = policy(text).expect("a valid file").tenants;
-        for (tenant, namespace, expected) in [
-            ("payments", "alloy/pay-dev/pay/1", Some("pay-dev")),
-            ("payments", "shop", Some("pay")),
-            ("shop", "monitoring", Some("shop")),
-            ("monitoring", "monitoring", Some("monitoring")),
-            ("pay", "pay", None),
-        ] {
-            let value = tenants.confine_upload(tenant, namespace).map(|owner| owner.value);
-            assert_eq!(value.as_deref(), expected, "{tenant} {namespace}");
+        for (value, tenant) in [("pay-dev", "payments"), ("shop", "shop"), ("monitoring", "monitoring")] {
+            let owner = tenants.confine_upload(value);
+            assert_eq!((owner.value.as_str(), owner.tenant.as_str()), (value, tenant));
         }
     }
 

@@ -18,6 +18,7 @@ const TENANT_USE_MAX: RulesUse = RulesUse { groups: 5_000, bytes: 16 << 20, rule
 /// A namespace of the ruler API, which is to uploaded groups what a file is to others.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RuleNamespace {
+    /// The tenant, by one of its values of the label: like series, groups stay with that value when tenants are renamed.
     /// `None` for the platform, whose rules are not confined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
@@ -46,7 +47,7 @@ pub enum RulesChange {
     Put {
         /// Replaces the one with its namespace and name.
         group: UploadedGroup,
-        /// The tenant's limit `rules`. It is in the command so that concurrent uploads cannot exceed it together.
+        /// What the tenant's limit `rules` leaves for this value. It is in the command so that concurrent uploads cannot exceed it together.
         rules_max: Option<usize>,
     },
     /// Deletes groups.
@@ -74,7 +75,7 @@ impl RuleNamespace {
     /// Returns the name that stands for the file of its groups, in their leases, their metrics and the list of rules.
     pub fn file_name(&self) -> String {
         match &self.tenant {
-            Some(tenant) => format!("ruler-api@{tenant}/{}", self.name),
+            Some(tenant) => format!("ruler-api@{}/{}", tenant.replace('/', "%2F"), self.name),
             None => format!("ruler-api/{}", self.name),
         }
     }
@@ -194,7 +195,7 @@ impl RulesUse {
 
     fn check(self, max: Self, owner: &str) -> Result<(), StateError> {
         for (used, allowed, what) in [
-            (self.rules, max.rules, "uploaded rules, its limit rules in norn.access_file"),
+            (self.rules, max.rules, "uploaded rules, all that the limit rules in norn.access_file leaves it"),
             (self.groups, max.groups, "uploaded groups"),
             (self.bytes, max.bytes, "bytes of uploaded groups"),
         ] {

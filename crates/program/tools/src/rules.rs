@@ -49,14 +49,19 @@ async fn list(flags: &ListRulesFlags, out: &mut dyn Write) -> Result<(), EarlySt
 }
 
 async fn print(flags: &ListRulesFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    for (namespace, groups) in download(&connect(&flags.api)?, flags.namespace.as_deref()).await? {
+    let namespaces = download(&connect(&flags.api)?, flags.namespace.as_deref()).await?;
+    if namespaces.is_empty() {
+        return Err(FatalError::failed("there are no uploaded groups to print: check --tenant").into());
+    }
+    for (namespace, groups) in namespaces {
         write!(out, "---\n{}", uploads::write_namespace(&namespace, &groups))?;
     }
     Ok(())
 }
 
 async fn diff(flags: &SyncRulesFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
-    let changes = plan(flags, &connect(&flags.api)?).await?;
+    // As with diff(1), trouble has the exit code 2, since 1 means that there are changes.
+    let changes = plan(flags, &connect(&flags.api)?).await.map_err(FatalError::usage)?;
     for change in &changes {
         writeln!(out, "{change}")?;
         change.print_difference(out)?;

@@ -51,6 +51,9 @@ pub fn parse_upload(body: &str) -> Result<(String, RuleFile), ConfigError> {
             ));
         }
     }
+    if YamlDocument::first(&text).find_next(&text).is_some() {
+        return Err(error_at(1, "there are several YAML documents: send each group in a request of its own"));
+    }
     let file = parse_group(&text)?;
     let expanded = write_group(&file.groups[0]);
     if expanded.len() > text.len() * EXPANSION_MAX {

@@ -10,6 +10,8 @@ use axum::http::{HeaderValue, Uri};
 
 /// Here empty segments are significant: Pushgateway paths contain label values.
 const PUSHED: &str = "/metrics/";
+/// They are below these paths of the ruler API too: deleting a group with an empty name must not delete its namespace.
+const UPLOADED: [&str; 3] = ["/prometheus/config/v1/rules/", "/api/prom/rules/", "/api/v1/rules/"];
 
 /// Path prefixes of a server.
 ///
@@ -93,7 +95,11 @@ fn clean(path: &str) -> Cow<'_, str> {
         return Cow::Borrowed(path);
     }
     let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
-    Cow::Owned(format!("/{}", segments.join("/")))
+    let cleaned = format!("/{}", segments.join("/"));
+    match (UPLOADED.iter().find(|prefix| cleaned.starts_with(**prefix)), path.split_once("/rules/")) {
+        (Some(prefix), Some((_, names))) => Cow::Owned(format!("{prefix}{names}")),
+        _ => Cow::Owned(cleaned),
+    }
 }
 
 #[cfg(test)]
@@ -124,6 +130,9 @@ mod tests {
                 ("///", Ok("/")),
                 // Labels may have empty values.
                 ("//metrics/job/a//b/c/", Ok("/metrics/job/a//b/c/")),
+                ("/api/v1/rules/", Ok("/api/v1/rules")),
+                ("/api/v1/rules//a", Ok("/api/v1/rules//a")),
+                ("/prometheus//config/v1/rules/a/", Ok("/prometheus/config/v1/rules/a/")),
             ],
         );
     }
