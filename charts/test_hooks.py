@@ -57,7 +57,7 @@ class Hooks(unittest.TestCase):
     def test_commands_run_where_and_as_the_ingesters_do(self) -> None:
         release = Release(read(CHART / "ci/all-values.yaml"), preset("eks"), {"imagePullSecrets": [{"name": "pull"}]})
         ingester = release.pod("norn-ingester")
-        self.assertEqual(len(release.named("Job", "Pod")), 6)
+        self.assertEqual(len(release.named("Job", "Pod")), 7)
         for name in release.named("Job", "Pod"):
             pod = release.pod(name)
             for key in ("nodeSelector", "tolerations", "imagePullSecrets"):

@@ -52,6 +52,7 @@ class Cluster:
         # The page of the one scraped target.
         self.exposed = b""
         self.set_discovered([])
+        self.discovery_interval = "2s"
         self.environment = dict(ENVIRONMENT)
         self.lock = threading.Lock()
         self.bucket = self.start_bucket()
@@ -89,7 +90,7 @@ class Cluster:
         if name == "alertmanager":
             norn["alertmanager"] = {"config_file": "routing.yml"}
         job = {"job_name": "leaky", "scrape_interval": "2s", "static_configs": [{"targets": [hook]}]}
-        files = {"files": ["targets.json"], "refresh_interval": "2s"}
+        files = {"files": ["targets.json"], "refresh_interval": self.discovery_interval}
         discovered = {"job_name": "discovered", "scrape_interval": "1h", "file_sd_configs": [files]}
         config = {"norn": norn, "rule_files": ["rules.yml"], "scrape_configs": [job, discovered]}
         (self.directory / f"{name}.yml").write_text(json.dumps(config))

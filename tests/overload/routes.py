@@ -54,9 +54,15 @@ def complete_step(cluster: Cluster, step: Callable[[accidents.Accident], None], 
     cluster.until(step.__name__, attempt)
 
 
-def fill(cluster: Cluster) -> None:
+def add_targets(cluster: Cluster) -> None:
     labels = {f"__meta_label_{number}": "x" * 50 for number in range(30)}
     address = f"{cluster.host}:{HOOK_PORT}"
+    cluster.set_discovered([{"targets": [address], "labels": labels | {"id": str(one)}} for one in range(TARGETS)])
+    # Reading the file again would raise the peak of the scraper.
+    cluster.discovery_interval = "1h"
+
+
+def fill(cluster: Cluster) -> None:
     steps = {
         accidents.flood_silences: 400,
         accidents.flood_batch_jobs: 2,
@@ -68,7 +74,6 @@ def fill(cluster: Cluster) -> None:
     with ThreadPoolExecutor(FILLING_THREADS) as threads:
         for step, count in steps.items():
             list(threads.map(partial(complete_step, cluster, step), range(count)))
-    cluster.set_discovered([{"targets": [address], "labels": labels | {"id": str(one)}} for one in range(TARGETS)])
     url = cluster.url("querier")
     cluster.until("the alerts", lambda: len(client.ask(url, "alerts")["alerts"]) >= ALERTS)
     cluster.until("the targets", lambda: len(client.ask(url, "targets")["activeTargets"]) > TARGETS)
@@ -136,6 +141,7 @@ def main() -> None:
     # Frequent evaluations would reserve memory during most requests, and hide what these take.
     (directory / "rules.yml").write_text(json.dumps({"groups": [{"name": "storm", "interval": "40s", "rules": [STORM_RULE]}]}))
     try:
+        add_targets(cluster)
         cluster.start_all()
         fill(cluster)
         urls = [cluster.url(name) + path for name in [INGESTERS[0], *OTHERS] for path in list_reads(cluster.url(name))]
