@@ -34,11 +34,14 @@ async fn a_delete_frees_a_full_bucket_and_a_recovery_brings_back_the_rest() {
     s3.faults().fill();
     let api = bench.norn.api();
     let end = (deleted.last().expect("a sample").1 / 1000).to_string();
-    for (action, form) in
-        [("delete_series", &[("match[]", "m"), ("end", &end)][..]), ("clean_tombstones", &[])]
-    {
-        assert_eq!(api.post(&format!("/api/v1/admin/tsdb/{action}"), form).await, Ok((204, String::new())));
-    }
+    // While the heads still have these samples, a delete needs room for their copy.
+    until("an accepted delete", async || {
+        let response =
+            api.post("/api/v1/admin/tsdb/delete_series", &[("match[]", "m"), ("end", end.as_str())]).await?;
+        if response.0 == 204 { Ok(()) } else { Err(format!("{response:?}")) }
+    })
+    .await;
+    assert_eq!(api.post("/api/v1/admin/tsdb/clean_tombstones", &[]).await, Ok((204, String::new())));
     until("the deletion of both objects in three shards", async || {
         match objects.difference(&list_block_objects(&s3)).count() {
             6 => Ok(()),

@@ -31,8 +31,8 @@ from .peers import MINIO_PORT, Peers
 # A condition that does not hold by then never will.
 HANG_SECONDS = 180
 SERIES = 30
-# Old series with long random labels take room at little cost. Each shard's part is larger than the retention allows.
-HISTORY_SERIES = 12_000
+# Old series with long random labels take room at little cost. They are several times larger than the retention allows.
+HISTORY_SERIES = 8000
 HISTORY_LABEL_BYTES = 750
 
 
@@ -125,14 +125,15 @@ def send_samples(cluster: Cluster, metric: str, time_ns: int, label_values: list
 
 
 def store_history(cluster: Cluster) -> None:
-    def count_unpublished() -> int:
+    def is_unpublished() -> bool:
         blocks = client.ask(cluster.url("querier"), "status/blocks")["blocks"]
-        return HISTORY_SERIES - sum(int(block["series"]) for block in blocks if block["minTime"] <= time_ns // 10**6)
+        # A batch that was sent again may be in two blocks.
+        return sum(int(block["series"]) for block in blocks if block["minTime"] <= time_ns // 10**6) < HISTORY_SERIES
 
     time_ns = time.time_ns() - 1800 * 10**9
     for _ in range(HISTORY_SERIES // 500):
         send_samples(cluster, "history", time_ns, [secrets.token_urlsafe(HISTORY_LABEL_BYTES) for _ in range(500)])
-    until_none(cluster, "the history is in blocks", count_unpublished)
+    until_none(cluster, "the history is in blocks", is_unpublished)
 
 
 def fill_and_free(cluster: Cluster) -> None:

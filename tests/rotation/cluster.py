@@ -28,7 +28,7 @@ GLOBAL_PORT = 19100
 ROLE_FLAGS = {
     "ruler": ["--rules.alert.resend-delay=1s"],
     # The blocks of the load stay far below this size.
-    "compactor": ["--storage.tsdb.retention.size=2MB", "--storage.deletion-delay=5s"],
+    "compactor": ["--storage.tsdb.retention.size=1MB", "--storage.deletion-delay=5s"],
 }
 ROUTE = {"receiver": "all", "group_wait": "1s", "group_interval": "2s", "repeat_interval": "2s"}
 
