@@ -23,7 +23,6 @@ const EXAMPLES: &str = "\
 Examples:
   norn standalone                                   scrape itself, store in ./data, listen on 0.0.0.0:9090
   norn standalone --config.file=prometheus.yml      use an existing Prometheus configuration unchanged
-  norn query 'sum by (job) (up)'                    run a query
 'norn <command> --help' lists a command's flags. Flags shared with Prometheus mean the same.";
 
 #[derive(Parser)]
