@@ -16,7 +16,7 @@ const JOBS: &str = "
 global: {scrape_interval: 1s, evaluation_interval: 1s, external_labels: {site: eu}}
 rule_files: [rules.yml]
 alerting:
-  alertmanagers: [{path_prefix: /paging, static_configs: [{targets: [SECOND]}]}]
+  alertmanagers: [{path_prefix: /paging, basic_auth: {username: a, password: b}, static_configs: [{targets: [SECOND]}]}]
   alert_relabel_configs: [{target_label: tier, replacement: 1}]
 scrape_configs:
   - {job_name: forgotten, static_configs: [{targets: [FIRST]}]}
@@ -47,7 +47,8 @@ groups:
 ";
 
 /// What is replaced in the two files, and the cause and the words with which it must be reported.
-const MISTAKES: [(&str, &str, &str, &str); 20] = [
+const MISTAKES: [(&str, &str, &str, &str); 21] = [
+    ("basic_auth: {username: a, password: b}, ", "", "outputs_differ", "only OLD has basic_auth"),
     ("sample_limit: 900, ", "", "setting_differs", "900 in OLD, 0 in NEW"),
     ("prefix: /paging", "prefix: /other", "outputs_differ", "/paging"),
     ("target_label: tier", "target_label: rank", "outputs_differ", "alert_relabel_configs"),

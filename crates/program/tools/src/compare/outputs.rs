@@ -1,4 +1,4 @@
-//! Compares where alerts and samples are sent.
+//! Compares where alerts and samples are sent, and which other stores are read.
 //!
 //! Before the switch only the old server sends, and afterwards only the new one. So an output can differ only while both have it.
 
@@ -12,6 +12,16 @@ use super::servers::Sides;
 use crate::cli::CompareCheck::Outputs;
 use crate::import::USUAL_REPLICA_LABELS;
 
+/// The places in a client's settings that a server may need to accept it. No API shows the secrets themselves.
+const CREDENTIALS: [&[&str]; 6] = [
+    &["/basic_auth"],
+    &["/authorization", "/bearer_token", "/bearer_token_file"],
+    &["/oauth2"],
+    &["/sigv4"],
+    &["/headers", "/http_headers"],
+    &["/tls_config/cert_file", "/tls_config/cert"],
+];
+
 pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut ComparisonReport) {
     let Sides { old, new } = &comparison.servers.settings;
     match comparison.servers.get::<Value>("/api/v1/alertmanagers", &[]).await {
@@ -21,8 +31,33 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
     let alerting = Sides { old, new }.map(|side| &side.file["alerting"]);
     if [alerting.old, alerting.new].iter().all(|section| list(&section["alertmanagers"]).next().is_some()) {
         compare_relabeling("alert_relabel_configs", alerting, report);
+        compare_credentials(
+            "Alertmanagers",
+            &alerting.map(|section| list(&section["alertmanagers"]).collect()),
+            report,
+        );
     }
     compare_receivers(comparison, report);
+    for source in list(&old.file["remote_read"]).filter(|source| !is_new_server(source, comparison)) {
+        let url = name_receiver(source);
+        if !new.file.is_null() && list(&new.file["remote_read"]).all(|other| name_receiver(other) != url) {
+            let detail = "only OLD reads there".to_owned();
+            report.add_difference(Outputs, Cause::OutputsDiffer, &format!("remote read from {url}"), detail);
+        }
+    }
+}
+
+/// Reports the kinds of credentials that only the old server's clients have.
+fn compare_credentials(subject: &str, clients: &Sides<Vec<&Value>>, report: &mut ComparisonReport) {
+    for places in CREDENTIALS {
+        let has_them = |client: &&Value| {
+            places.iter().any(|place| client.pointer(place).is_some_and(|value| !value.is_null()))
+        };
+        if clients.old.iter().any(has_them) && !clients.new.iter().any(has_them) {
+            let detail = format!("only OLD has {}", places[0].trim_start_matches('/'));
+            report.add_difference(Outputs, Cause::OutputsDiffer, subject, detail);
+        }
+    }
 }
 
 fn compare_receivers(comparison: &Comparison<'_>, report: &mut ComparisonReport) {
@@ -36,6 +71,7 @@ fn compare_receivers(comparison: &Comparison<'_>, report: &mut ComparisonReport)
         match (receivers.new.get(url), added) {
             (Some(&new), _) => {
                 compare_relabeling("write_relabel_configs", Sides { old, new }, report);
+                compare_credentials(&subject, &Sides { old: vec![old], new: vec![new] }, report);
                 let reason =
                     "both send there, which gives false counter resets unless the receiver tells them apart";
                 report.add_not_compared(Outputs, &subject, reason);

@@ -60,7 +60,7 @@ impl Cause {
                 "NEW lacks series: check metric_relabel_configs, limits, and who pushes them"
             }
             Self::OutputsDiffer => {
-                "Alerts or samples are sent differently: copy alerting and remote_write, or give --skip=outputs"
+                "Other systems are connected differently: copy alerting, remote_write and remote_read, or give --skip=outputs"
             }
             Self::RuleMissing => "NEW has not loaded rules: check rule_files, and its log",
             Self::RuleFails => "Rules fail in NEW: see their errors",
