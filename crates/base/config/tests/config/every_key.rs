@@ -74,7 +74,7 @@ const SECTIONS: &[&str] = &[
     "scrape_configs: [{job_name: a, openstack_sd_configs: [{identity_endpoint: 'http://b', role: instance, region: c, KEY}]}]",
     "remote_read: [{url: 'http://a', KEY}]",
     "tracing: {endpoint: a, KEY}",
-    "remote_write: [{url: 'http://a', KEY}]",
+    "remote_write: [{url: 'http://a', name: given, KEY}]",
     "remote_write: [{url: 'http://a', queue_config: {KEY}}]",
     "remote_write: [{url: 'http://a', sigv4: {KEY}}]",
     "otlp: {KEY}",
