@@ -170,6 +170,19 @@ impl GroupAlerts {
         Ok(series_by_rule)
     }
 
+    /// Returns whether it already has the alerts under this lease, as after an edit.
+    pub(crate) fn holds(&self, epoch: Epoch) -> bool {
+        self.held.epoch == Some(epoch)
+    }
+
+    /// Returns the pending and firing alerts of the rule at an index.
+    pub(crate) fn list_active(&self, index: usize) -> Vec<(LabelSet, RuleAlert)> {
+        let Some(memory) = self.rule_ids.get(&index).and_then(|id| self.held.memories.get(id)) else {
+            return Vec::new();
+        };
+        memory.lock().active().map(|(labels, alert)| (labels.clone(), alert.clone())).collect()
+    }
+
     /// Returns the index of a rule in the group; `None` if it was removed.
     fn find_index(&self, id: RuleId) -> Option<usize> {
         self.rule_ids.iter().find(|(_, other)| **other == id).map(|(index, _)| *index)

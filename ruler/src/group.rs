@@ -131,10 +131,17 @@ impl GroupEvaluator {
     /// As [`GroupAlerts::begin`].
     pub(crate) async fn begin(&mut self, epoch: Epoch) -> Result<(), TakeoverError> {
         let mut reservation = self.memory.query_for(ReaderClass::Rule, u64::MAX, None).empty();
+        let is_edit = self.alerts.holds(epoch);
         for (position, series) in self.alerts.begin(epoch, &mut reservation).await? {
             match position {
                 Some(index) => self.open_series[index].extend(series),
                 None => self.inherited.extend(series),
+            }
+        }
+        // Otherwise the API would lack the alerts until the next evaluation, although they go on firing.
+        if is_edit {
+            for index in 0..self.group.rules.len() {
+                self.status.note_alerts(index, self.alerts.list_active(index));
             }
         }
         Ok(())

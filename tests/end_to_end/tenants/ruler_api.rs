@@ -143,6 +143,22 @@ async fn uploads_are_checked_confined_and_read_back() {
     assert_eq!(listed["groups"][0]["file"], "ruler-api@a/x/y");
     assert_eq!(stranger.api.data("/api/v1/rules", &[]).await.expect("rules")["groups"], json!([]));
 
+    // With this interval no evaluation follows the edit.
+    let active_at = own.until_firing("1e+00").await;
+    own.upload("/x%2Fy", &format!("{GROUP}interval: 1d")).await;
+    until("the alert of the edited group", async || {
+        let group = own.api.data("/api/v1/rules", &[]).await?["groups"][0].take();
+        let is_edited = group["interval"].as_f64() == Some(86_400.0);
+        if is_edited && group["rules"][1]["alerts"][0]["activeAt"] == active_at {
+            Ok(())
+        } else {
+            Err(group.to_string())
+        }
+    })
+    .await;
+    own.upload("/x%2Fy", &GROUP.replace("sum(level)", "sum(level) * 7")).await;
+    root.until_values("level:sum", &[7.0]).await;
+
     assert_eq!(own.call_ruler(Method::DELETE, group_path, "").await.0, 202);
     root.until_values("level:sum", &[]).await;
 }
