@@ -14,6 +14,7 @@
 //! From level 7 on, the limits in the first one exempt ended series.
 //! `stores_a_directory_with_replacements` writes a third, with a replacement that stands and one that was undone.
 //! `stores_a_directory_with_uploads` writes a fourth, with an uploaded rule group and a deleted one.
+//! `stores_a_directory_with_a_backlog` writes a fifth, with samples that a receiver of remote write still lacks.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -413,6 +414,49 @@ async fn stored_uploads_are_read_back() {
     })
     .await;
     assert_eq!(list, format!("'kept':\n-\n  {UPLOADED_GROUP}"));
+}
+
+fn configure_receiver(address: &str) -> String {
+    format!("remote_write: [{{name: hub, url: 'http://{address}/api/v1/write', from_storage: true}}]")
+}
+
+#[tokio::test]
+#[ignore = "writes a directory to be committed"]
+async fn stores_a_directory_with_a_backlog() {
+    let binary =
+        std::env::var_os("NORN_TEST_STORES").map(PathBuf::from).expect("NORN_TEST_STORES names a binary");
+    let dir = tempfile::tempdir().expect("a directory");
+    let unreachable = configure_receiver(&format!("127.0.0.1:{}", free_ports(1)));
+    let norn = start(BinaryRelease::Earlier(&binary), dir.path(), &unreachable).await;
+    let api = norn.api();
+    crate::backfill::await_level(&api).await;
+    for step in 0..STEPS {
+        write(&norn, step).await;
+    }
+    let level = until("a published block", async || {
+        let status = api.data("/api/v1/status/cluster", &[]).await?;
+        let is_published = status["shards"][0]["publishedUntil"].is_i64();
+        if is_published { Ok(status["level"].clone()) } else { Err(status.to_string()) }
+    })
+    .await;
+    drop(norn);
+    pack(dir.path(), &json!({}), &stored().join(format!("{}-level-{level}-backlog", read_release(&binary))));
+}
+
+#[tokio::test]
+async fn a_stored_backlog_is_sent() {
+    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    fs::write(far.path().join("still.yml"), "{}").expect("a file");
+    let flags = ["--config.file=still.yml", "--storage.tsdb.retention.time=100y"];
+    let hub = NornProcess::standalone(far.path(), free_ports(1), &flags).await;
+    unpack(&stored().join("0.6.0-level-7-backlog"), near.path());
+    let _sender = start(BinaryRelease::Today, near.path(), &configure_receiver(&hub.address)).await;
+    until("all samples", async || {
+        let found = hub.api().raw("stored[1h]", START_MS + STEPS * STEP_MS).await?;
+        let complete = found.iter().filter(|(_, samples)| samples.len() as i64 == STEPS).count();
+        if complete == 60 { Ok(()) } else { Err(format!("{found:?}")) }
+    })
+    .await;
 }
 
 fn pack(dir: &Path, responses: &Value, target: &Path) {
