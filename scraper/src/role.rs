@@ -42,7 +42,7 @@ pub(crate) struct ScraperShared {
     pub(crate) session: Arc<ClusterSession>,
     /// See [`ScraperConfig::zone`].
     pub(crate) zone: String,
-    /// See [`ScraperConfig::dialer`].
+    /// Opens the connections to targets in place of TCP, if set.
     pub(crate) dialer: Option<StreamDialer>,
     pub(crate) buffer: Arc<WriteBuffer>,
     pub(crate) held: HeldScrapes,
@@ -57,7 +57,7 @@ pub(crate) struct ScraperShared {
     pub(crate) decoded_bodies: Arc<Semaphore>,
     pub(crate) bodies_bytes_max: usize,
     pub(crate) stores_samples: bool,
-    /// See [`ScraperConfig::memory`].
+    /// New targets and lists of targets reserve their memory here.
     pub(crate) memory: Arc<MemoryPool>,
     /// Memory for cached series.
     pub(crate) series: Arc<SeriesRoom>,

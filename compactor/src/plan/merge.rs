@@ -100,7 +100,7 @@ struct MergePlanner<'a> {
     rules: MergeRules,
     /// Retention of the resolution; `None` keeps samples forever.
     retention_ms: Option<i64>,
-    /// See [`find_large_windows`].
+    /// The resolutions and windows that hold too much of the size limit to be merged.
     too_large: &'a BTreeSet<(i64, BlockRange)>,
     /// End of the shard's newest block of the resolution.
     until_ms: TimestampMs,

@@ -63,7 +63,7 @@ pub(crate) struct NodeHeads {
 struct HeadRead<'a, F> {
     nodes: &'a DataNodes,
     options: ViewOptions<'a>,
-    /// Never empty.
+    /// The heads to read; there is at least one.
     heads: &'a [HeadScope],
     presumed_leader: &'a str,
     /// From when on a replica may answer without confirmation; `None` for never.

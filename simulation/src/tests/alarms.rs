@@ -127,7 +127,7 @@ fn without_a_ruler_the_notifier_says_so_and_watchdog_stops() {
 }
 
 #[test]
-fn without_scrapers_a_person_is_told_and_an_empty_rate_resolves_nothing() {
+fn without_scrapers_an_alarm_is_sent_and_an_empty_rate_resolves_nothing() {
     let mut cluster = start_and_lose(Scraper);
     until_received(&mut cluster, "NornTargetsNotScraped");
     assert_errors_fire(&cluster);

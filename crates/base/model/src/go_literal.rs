@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_escapes_are_told_apart() {
+    fn invalid_escapes_give_different_errors() {
         assert_eq!(unescape(r"\101\377", '"'), Ok(b"A\xff".to_vec()));
         for (body, error) in [
             (r"a\", EscapeError::Unterminated),

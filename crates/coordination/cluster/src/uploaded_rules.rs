@@ -50,7 +50,7 @@ pub enum RulesChange {
         /// What the tenant's limit `rules` leaves for this value. It is in the command so that concurrent uploads cannot exceed it together.
         rules_max: Option<usize>,
     },
-    /// Deletes groups.
+    /// Deletes one group of a namespace, or all of them.
     Delete {
         /// Only groups of this namespace are deleted.
         namespace: RuleNamespace,

@@ -14,7 +14,7 @@ use crate::{Head, HeadError, HeadSeries};
 pub struct StoredSample {
     /// The [`LabelSet::stable_hash`] of its series.
     pub series_hash: u64,
-    /// Its timestamp.
+    /// The timestamp under which the sample is stored.
     pub time_ms: TimestampMs,
     /// Whether its series had a later sample, or it is from before the last cut.
     pub is_out_of_order: bool,

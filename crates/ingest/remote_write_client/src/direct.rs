@@ -29,12 +29,12 @@ pub enum DeliveryOutcome {
     Refused {
         /// At most this many; not all receivers say which part they stored.
         samples: u64,
-        /// For people.
+        /// Why the samples were refused, in words for an operator.
         reason: String,
     },
     /// The request must be repeated.
     Failed {
-        /// For people.
+        /// Why the request failed, in words for an operator.
         reason: String,
         /// The pause that the receiver asked for.
         retry_after: Option<Duration>,
