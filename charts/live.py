@@ -174,6 +174,9 @@ class Load:
 def install(cluster, arguments):
     """Installs the chart; returns the arguments with the name of the namespace in them."""
     arguments = [argument.replace("{namespace}", cluster.namespace) for argument in arguments]
+    # Two pods with the default requests would not fit one node.
+    roles = ("ingester", "querier", "gateway", "scraper", "compactor", "ruler")
+    arguments = [*(f"--set={role}.resources.requests.memory=256Mi" for role in roles), *arguments]
     done = cluster.helm("install", "norn", str(CHART), "--create-namespace", *arguments)
     if done.returncode:
         sys.exit(done.stderr)

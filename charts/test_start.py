@@ -19,7 +19,7 @@ from rendering import CHART, SPOKE, Release, Tree, merged, preset, read
 FOR_KUBERNETES = re.compile(
     r"(image|imagePullSecrets|nameOverride|fullnameOverride|storageClass|doctor|jobs\.pod\w+|serviceAccount|secretNamespaces"
     r"|ephemeralClaims|ingress|route|networkPolicy|metaMonitoring|extraObjects|otherClusters\.service|service\.(?!port)\w+"
-    r"|\w+\.(replicas|resources|persistentVolume|storageClass|scratchSize|zoneSpread|minZones|onePerNode))\b"
+    r"|memoryRequests|\w+\.(replicas|resources|persistentVolume|storageClass|scratchSize|zoneSpread|minZones|onePerNode))\b"
 )
 # They need S3, certificates or a lost cluster. test.py has the program read their files.
 NEED_MORE = re.compile(r"(objectStore\.(?!configSecret)\w+|minio|clusterTls|otherClusters\.tls|recovery\.takeOverBucket)\b")

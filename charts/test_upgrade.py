@@ -7,7 +7,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from rendering import BUCKET, CHART, Release, Tree, preset, read
+from rendering import BUCKET, CHART, SPOKE, Release, Tree, preset, read
 
 LOOKUP = 'lookup "apps/v1" "StatefulSet" .root.Release.Namespace .name'
 
@@ -23,8 +23,8 @@ def immutable(release: Release) -> Tree:
     return fields
 
 
-def list_memory(release: Release, kind: str) -> Tree:
-    return {one["name"]: one["resources"][kind]["memory"] for one in release.pod("norn-ingester")["containers"]}
+def list_memory(release: Release, kind: str, workload: str = "norn-ingester") -> Tree:
+    return {one["name"]: one["resources"][kind]["memory"] for one in release.pod(workload)["containers"]}
 
 
 class Upgrade(unittest.TestCase):
@@ -89,15 +89,28 @@ class Upgrade(unittest.TestCase):
             ({"memory": "0.75Gi"}, {"cpu": "150m", "memory": "0.75Gi"}),
         ]
         for limits, requests in cases:
-            pod = Release(BUCKET, {"scraper": {"resources": {"limits": limits}}}).pod("norn-ingester")
+            pod = self.install(["Namespace"], BUCKET, {"scraper": {"resources": {"limits": limits}}}).pod("norn-ingester")
             scraper = next(one for one in pod["containers"] if one["name"] == "scraper")
             self.assertEqual(scraper["resources"]["requests"], requests)
             self.assertEqual(scraper["resizePolicy"], [{"resourceName": "memory", "restartPolicy": "RestartContainer"}])
 
     def test_a_new_installation_requests_its_limits(self) -> None:
-        for release in (Release(BUCKET), Release(BUCKET, preset("large"))):
-            self.assertEqual(list_memory(release, "requests"), list_memory(release, "limits"))
-            self.assertNotIn("memory", release.notes)
+        for values in ({}, preset("large")):
+            rendered = Release(BUCKET, values, {"memoryRequests": {"equalLimits": True}})
+            for release in (self.install(["Namespace"], BUCKET, values), rendered):
+                self.assertEqual(list_memory(release, "requests"), list_memory(release, "limits"))
+                self.assertNotIn("memory", release.notes)
+
+    def test_no_request_grows_where_the_installed_pods_cannot_be_seen(self) -> None:
+        shutil.unpack_archive(CHART.parent / "released/norn-0.5.0.tgz", self.directory / "0.5.0")
+        released = self.directory / "0.5.0/norn"
+        routing = {"route": {"receiver": "none"}, "receivers": [{"name": "none"}]}
+        own = {"alertmanager": {"config": routing}, "ingester": {"resources": {"limits": {"memory": "8Gi"}}}}
+        for name, values in (("eks", BUCKET | own), ("large", BUCKET), ("single", {}), ("spoke", SPOKE)):
+            before = Release(preset(name, released), values, chart=released)
+            after = Release(preset(name), values)
+            for workload in before.named("StatefulSet", "Deployment"):
+                self.assertEqual(list_memory(after, "requests", workload), list_memory(before, "requests", workload), name)
 
     def test_installed_pods_request_more_memory_only_by_their_values_and_with_a_warning(self) -> None:
         before = Release(BUCKET, chart=self.old)
@@ -141,7 +154,8 @@ class Upgrade(unittest.TestCase):
 
     def test_risky_values_only_warn(self) -> None:
         self.assertRegex(Release(BUCKET).notes, "(?s)WARNING: image.repository.*WARNING: objectStore.region")
-        self.assertNotIn("WARNING", Release(BUCKET, {"image": {"repository": "a/norn"}, "objectStore": {"region": "a"}}).notes)
+        safe = {"image": {"repository": "a/norn"}, "objectStore": {"region": "a"}}
+        self.assertNotIn("WARNING", self.install(["Namespace"], BUCKET, safe).notes)
 
     def test_a_withdrawn_image_of_minio_is_named_with_its_remedy(self) -> None:
         self.assertNotIn("withdrawn", Release(preset("minio")).notes)

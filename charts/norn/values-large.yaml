@@ -36,3 +36,5 @@ ruler:
   resources:
     requests: {cpu: 250m}
     limits: {memory: 2Gi}
+memoryRequests:
+  fallback: {ingester: 12Gi, querier: 4Gi, gateway: 4Gi, scraper: 2Gi, compactor: 4Gi, ruler: 1Gi}

@@ -4,3 +4,5 @@ standalone:
   resources:
     requests: {cpu: 100m}
     limits: {memory: 1Gi}
+memoryRequests:
+  fallback: {standalone: 256Mi}

@@ -179,8 +179,15 @@ ephemeralClaims: false
 extraVolumes: []
 extraVolumeMounts: []
 
+# For roles without resources.requests.memory: docs/kubernetes.md#sizes
+memoryRequests:
+  # -- Always request the limit, as helm install does. Set it with Argo CD or helm template, if the nodes have the room
+  equalLimits: false
+  # -- Otherwise those two request this, since they cannot see whether a larger request would leave an installed pod Pending
+  fallback: {ingester: 2Gi, querier: 512Mi, gateway: 256Mi, scraper: 512Mi, compactor: 256Mi, ruler: 128Mi, standalone: 512Mi, alertmanager: 64Mi}
+
 # Each role takes, wherever it runs:
-#   resources                       requests.memory is limits.memory unless you set it: docs/kubernetes.md#sizes
+#   resources                       see also memoryRequests
 #   extraEnv, extraVolumes, extraVolumeMounts, extraContainers (sidecars), initContainers
 #   extraArgs                       flags without dashes, as a map, with null for one that takes no value; they replace the chart's own
 # and for its pods, where without separateRoles only the ingester's count:

@@ -90,11 +90,15 @@ norn:
 {{- if and $seconds (lt $seconds (mul 15 $units.d)) }}15d{{ end -}}
 {{- end }}
 
-{{/* Not empty if Helm can ask the cluster, and finds no volume of the store. Argo CD and `helm template` cannot ask. */}}
+{{/* Not empty if Helm can ask the cluster. Argo CD and `helm template` cannot. */}}
+{{- define "norn.canLookUp" -}}
+{{ if or (lookup "v1" "ServiceAccount" .Release.Namespace "default") (lookup "v1" "Namespace" "" "kube-system") }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if the store is known to have no volume. */}}
 {{- define "norn.isMinioNew" -}}
-{{- $canAsk := or (lookup "v1" "ServiceAccount" .Release.Namespace "default") (lookup "v1" "Namespace" "" "kube-system") -}}
 {{- $claim := printf "data-%s-0" (include "norn.minio" .) -}}
-{{ if and $canAsk (not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim)) }}true{{ end }}
+{{ if and (include "norn.canLookUp" .) (not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim)) }}true{{ end }}
 {{- end }}
 
 {{/* Not empty for a store that may have been installed without a size limit. Giving it one now could delete samples. */}}

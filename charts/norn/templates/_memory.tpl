@@ -10,15 +10,25 @@
 {{- end }}
 
 {{/*
-{"memory": request}, or nothing. It is that of the values, else the installed one while the limit stays the same, else the limit.
-Takes root, component and role.
+{"memory": request}, or nothing. It is that of the values, else what the container requests so far, else the limit.
+Takes root, component and role, and isNew for a container that replaces none.
 */}}
 {{- define "norn.memoryRequest" -}}
 {{- $wanted := (index .root.Values .role).resources | default dict -}}
 {{- $installed := include "norn.installedResources" . | fromJson -}}
 {{- $limit := ($wanted.limits).memory -}}
 {{- $isSameLimit := eq (include "norn.quantity" ($limit | default 0)) (include "norn.quantity" (($installed.limits).memory | default 0)) -}}
-{{- with or ($wanted.requests).memory (and $isSameLimit ($installed.requests).memory) $limit }}{{ dict "memory" . | toJson }}{{ end -}}
+{{- $settings := .root.Values.memoryRequests | default dict -}}
+{{- $fallback := and $wanted.requests (get ($settings.fallback | default dict) .role) -}}
+{{- $kept := "" -}}
+{{- if not (or $settings.equalLimits .isNew) -}}
+{{- if $installed -}}
+{{- $kept = and $isSameLimit ($installed.requests).memory -}}
+{{- else if not (include "norn.canLookUp" .root) -}}
+{{- $kept = $fallback -}}
+{{- end -}}
+{{- end -}}
+{{- with or ($wanted.requests).memory $kept $limit $fallback }}{{ dict "memory" . | toJson }}{{ end -}}
 {{- end }}
 
 {{- define "norn.memoryWarnings" }}
