@@ -1,7 +1,7 @@
 //! The alerts of one group in this process: evaluated by its rules, stored in the cluster's alert state, and sent to
 //! Alertmanagers.
 //!
-//! 1. [`GroupAlerts::begin`] takes the group over in the alert state, and continues with the alerts that another ruler left there.
+//! 1. [`GroupAlerts::begin`] takes the group over in the alert state, and continues with the alerts that another ruler left there (`takeover`).
 //! 2. [`GroupAlerts::evaluate`] applies a rule's result, and commits the changes. A ruler that cannot commit sends nothing.
 //! 3. [`GroupAlerts::send_alerts`] passes the alerts that are due on (`notices`). Built-in notifiers read them from the alert state instead.
 //! 4. The alerts of a rule that leaves the group expire, unless another group continues them (`moved`).
@@ -18,22 +18,20 @@ use std::future::ready;
 use std::sync::Arc;
 
 use alertmanager_state::{AlertmanagerCommand, PostedAlert as NotifiedAlert};
-use alerts::{AlertCommand, GroupRight, RuleAlert, RuleChange, RuleId, RuleMemory};
+use alerts::{AlertCommand, GroupRight, RuleAlert, RuleChange, RuleId};
 use cluster::{ClusterLevel, StateError};
 use config::rules::AlertingRule;
 use futures::{StreamExt, TryStreamExt};
 use model::{Epoch, LabelSet, TimestampMs};
-use parking_lot::Mutex;
 use service::{ServiceContext, WorkSize};
 use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
-use storage::MemoryReservation;
+use storage::MemoryPool;
 use tracing::warn;
 
 pub(crate) use self::moved::FormerRules;
 pub(crate) use self::namesakes::match_stored_ids;
 use self::namesakes::{KnownLinks, make_id, match_ids};
-pub(crate) use self::takeover::TakeoverError;
-use self::takeover::TakeoverSize;
+pub(crate) use self::takeover::{StoredRule, load_in_parts};
 use crate::expand::{TemplateExpander, generator_url, view_parameters};
 use crate::gaps::DataGaps;
 use crate::load::LoadedGroup;
@@ -70,7 +68,6 @@ pub(crate) struct GroupAlerts {
     annotations_committed_ms: TimestampMs,
     /// When the former holder was last heard of; kept while taking the group over fails, since that overwrites it in the alert state.
     left_at_ms: Option<TimestampMs>,
-    takeover_size: Option<TakeoverSize>,
 }
 
 /// The alerts that this process holds for a group. When the group is edited, its worker passes them to the next one.
@@ -79,6 +76,8 @@ pub(crate) struct HeldAlerts {
     memories: BTreeMap<RuleId, SharedMemory>,
     /// The rules that have these memories. A memory itself learns its link only with a committed alert.
     links: KnownLinks,
+    /// The rules whose alerts wait for memory. Their entries in `memories` are empty meanwhile.
+    stored: BTreeMap<RuleId, Arc<StoredRule>>,
     /// The epoch of the lease under which they are complete.
     epoch: Option<Epoch>,
     /// Whether the group was taken over in the alert state with that epoch.
@@ -120,7 +119,6 @@ impl GroupAlerts {
             slots_committed_ms: TimestampMs::ZERO,
             annotations_committed_ms: TimestampMs::ZERO,
             left_at_ms: None,
-            takeover_size: None,
         }
     }
 
@@ -138,12 +136,12 @@ impl GroupAlerts {
     /// removed rules have no index.
     ///
     /// # Errors
-    /// When the alert state cannot be reached, the lease is lost already, or `reservation` cannot grow by the alerts.
+    /// When the alert state cannot be reached, or the lease is lost already.
     pub(crate) async fn begin(
         &mut self,
         epoch: Epoch,
-        reservation: &mut MemoryReservation,
-    ) -> Result<Vec<(Option<usize>, Vec<LabelSet>)>, TakeoverError> {
+        pool: &Arc<MemoryPool>,
+    ) -> Result<Vec<(Option<usize>, Vec<LabelSet>)>, SessionError> {
         if self.held.epoch == Some(epoch) {
             // The former worker's series are inherited with it.
             self.assign_ids();
@@ -156,16 +154,12 @@ impl GroupAlerts {
         let has_progress = self.session.state().level >= ClusterLevel::RECORDING_PROGRESS;
         let has_alerts = namesakes::list_alerting(&self.group).next().is_some();
         if has_progress || (has_alerts && self.has_alert_state()) {
-            held.memories = self.take_over(epoch, reservation).await?;
+            held.stored = self.take_over(epoch).await?;
             held.is_in_state = true;
         }
         self.held = held;
         self.assign_ids();
-        let mut series_by_rule = Vec::new();
-        for (id, memory) in &self.held.memories {
-            let series = memory.lock().series().into_iter().map(|(labels, _)| labels).collect();
-            series_by_rule.push((self.find_index(*id), series));
-        }
+        let series_by_rule = self.load_smallest_first(pool);
         self.expire_removed_rules();
         Ok(series_by_rule)
     }
@@ -191,6 +185,9 @@ impl GroupAlerts {
     /// Decides which rule continues which of the alerts that were left.
     fn assign_ids(&mut self) {
         let mut known = std::mem::take(&mut self.held.links);
+        for (id, rule) in &self.held.stored {
+            known.entry(*id).or_insert_with(|| Arc::clone(&rule.state.source));
+        }
         for (id, memory) in &self.held.memories {
             known.entry(*id).or_insert_with(|| memory.lock().source().into());
         }
@@ -203,32 +200,20 @@ impl GroupAlerts {
     }
 
     /// Takes the group over in the alert state, and returns the alerts there.
-    async fn take_over(
-        &mut self,
-        epoch: Epoch,
-        reservation: &mut MemoryReservation,
-    ) -> Result<BTreeMap<RuleId, SharedMemory>, TakeoverError> {
+    async fn take_over(&mut self, epoch: Epoch) -> Result<BTreeMap<RuleId, Arc<StoredRule>>, SessionError> {
         let lease = self.group.lease();
-        if self.left_at_ms.is_none() || self.takeover_size.as_ref().is_none_or(|size| size.epoch != epoch) {
-            let state = self.session.read_alerts(&lease).await?;
-            self.left_at_ms.get_or_insert(state.touched_ms());
-            self.takeover_size = Some(TakeoverSize::measure(&state, epoch));
+        if self.left_at_ms.is_none() {
+            self.left_at_ms = Some(self.session.read_alerts(&lease).await?.touched_ms());
         }
-        // Each take renews the alerts for notifiers, so they keep firing while the group waits for memory.
         self.take_state(epoch).await?;
-        self.takeover_size.as_ref().expect("it was measured above").reserve(reservation)?;
         // Only a read after the take is sure to have all commands of the former holder.
         let state = self.session.read_alerts(&lease).await?;
         let gap = self.left_at_ms.take().and_then(|left_at_ms| self.gaps.unwatched_since(left_at_ms));
-        let mut memories = BTreeMap::new();
-        for (id, rule) in state.rules() {
-            let mut memory = RuleMemory::from_state(rule);
-            if let Some(gap) = gap {
-                memory.note_gap(gap);
-            }
-            memories.insert(*id, Arc::new(Mutex::new(memory)));
-        }
-        Ok(memories)
+        Ok(state
+            .rules()
+            .iter()
+            .map(|(id, rule)| (*id, Arc::new(StoredRule::new(rule.clone(), gap))))
+            .collect())
     }
 
     fn has_alert_state(&self) -> bool {
@@ -417,6 +402,7 @@ impl GroupAlerts {
             return Ok(());
         }
         self.commit_removed_rules(slot_ms).await?;
+        self.end_removed_stored_rules(slot_ms).await?;
         if (slot_ms - self.slots_committed_ms).abs() < commit_interval_ms {
             return Ok(());
         }
@@ -445,7 +431,10 @@ impl GroupAlerts {
     /// Returns what sends the alerts beside the evaluations.
     pub(crate) fn held_notices(&mut self, membership: LiveMembership) -> HeldNotices {
         let right = (membership, self.right().epoch);
-        HeldNotices { notices: self.notices.clone(), memories: self.memories(), right }
+        let stored = self.held.stored.iter();
+        let stored =
+            stored.filter_map(|(id, rule)| Some((self.find_index(*id)?, Arc::downgrade(rule)))).collect();
+        HeldNotices { notices: self.notices.clone(), memories: self.memories(), stored, right }
     }
 
     /// Returns the memory of each alerting rule, with its index in the group.

@@ -57,6 +57,15 @@ pub enum RulerError {
         #[source]
         source: storage::MemoryError,
     },
+    /// The ruler is too near its memory limit for the alerts that another ruler has left.
+    #[error("the ruler has no memory to take over the {alerts} alerts of this rule")]
+    TakeoverMemory {
+        /// How many alerts the rule has in the alert state.
+        alerts: usize,
+        /// How full the process is.
+        #[source]
+        source: storage::MemoryError,
+    },
     /// A missed evaluation gives way to the current ones.
     #[error("the ruler has no memory to make up for this evaluation")]
     CatchUpMemory(#[source] storage::MemoryError),

@@ -15,13 +15,13 @@ use std::time::Instant;
 use config::rules::RuleConfig;
 use model::{Epoch, LabelSet, TimestampMs};
 use service::chain;
-use session::{ClusterSession, LiveMembership, LossLog};
-use storage::{Appender, MemoryPool, ReaderClass};
+use session::{ClusterSession, LiveMembership, LossLog, SessionError};
+use storage::{Appender, MemoryPool};
 use tracing::warn;
 
 use self::run::{GroupLost, SlotTotals};
 use crate::RulerError;
-use crate::alerting::{GroupAlerts, HeldAlerts, TakeoverError};
+use crate::alerting::{GroupAlerts, HeldAlerts};
 use crate::endings::{GroupEndings, is_named_by};
 use crate::load::LoadedGroup;
 use crate::metrics::GroupMetrics;
@@ -129,10 +129,9 @@ impl GroupEvaluator {
     ///
     /// # Errors
     /// As [`GroupAlerts::begin`].
-    pub(crate) async fn begin(&mut self, epoch: Epoch) -> Result<(), TakeoverError> {
-        let mut reservation = self.memory.query_for(ReaderClass::Rule, u64::MAX, None).empty();
+    pub(crate) async fn begin(&mut self, epoch: Epoch) -> Result<(), SessionError> {
         let is_edit = self.alerts.holds(epoch);
-        for (position, series) in self.alerts.begin(epoch, &mut reservation).await? {
+        for (position, series) in self.alerts.begin(epoch, &self.memory).await? {
             match position {
                 Some(index) => self.open_series[index].extend(series),
                 None => self.inherited.extend(series),

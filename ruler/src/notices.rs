@@ -1,7 +1,8 @@
 //! Sends the alerts of one group to the Alertmanagers, also while its rules are not evaluated: silence would resolve them.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use alerts::{AlertCommand, AlertNotice, AlertState, GroupRight, RuleMemory, RuleOptions};
@@ -13,6 +14,7 @@ use session::{ClusterSession, LiveMembership};
 use tracing::warn;
 
 use crate::AlertSettings;
+use crate::alerting::{StoredRule, load_in_parts};
 use crate::expand::{generator_url, view_parameters};
 use crate::load::LoadedGroup;
 use crate::senders::{AlertSenders, SendRight};
@@ -45,6 +47,8 @@ pub(crate) struct HeldNotices {
     pub(crate) notices: GroupNotices,
     /// The memory of each alerting rule, with its index in the group.
     pub(crate) memories: Vec<(usize, SharedMemory)>,
+    /// The rules whose alerts wait for memory, by their indexes. Each is dropped when it is loaded.
+    pub(crate) stored: BTreeMap<usize, Weak<StoredRule>>,
     pub(crate) right: (LiveMembership, Epoch),
 }
 
@@ -102,10 +106,15 @@ impl HeldNotices {
     /// Sends the alerts of rules whose next evaluation is overdue, for the Alertmanagers that get them from this ruler.
     async fn resend_overdue(&self) -> Infallible {
         let interval_ms = self.notices.group.interval_ms;
+        let validity_ms = self.notices.settings.times.validity_ms(interval_ms);
         // An eighth of the validity: a notice is replaced long before it ends.
-        let check_ms = (self.notices.settings.times.validity_ms(interval_ms) / 8).max(RESEND_CHECK_MS_MIN);
+        let check_ms = (validity_ms / 8).max(RESEND_CHECK_MS_MIN);
+        let (membership, epoch) = self.right;
+        let right =
+            SendRight::Holder { membership, lease: LeaseFence { lease: self.notices.group.lease(), epoch } };
         loop {
             let now_ms = TimestampMs::now();
+            self.send_stored(now_ms + validity_ms, &right).await;
             for (rule, memory) in self.list_prolonged_rules() {
                 let evaluated_ms = memory.lock().evaluated_ms();
                 if evaluated_ms.is_some_and(|at_ms| now_ms - at_ms > interval_ms + check_ms) {
@@ -116,6 +125,20 @@ impl HeldNotices {
         }
     }
 
+    /// Sends the firing alerts of the rules that wait for memory. They go before those of other rules, since a full queue drops the oldest.
+    async fn send_stored(&self, ends_at_ms: TimestampMs, right: &SendRight) {
+        for ((index, rule), memory) in self.list_prolonged_rules() {
+            let Some(stored) = self.stored.get(&index).and_then(Weak::upgrade) else { continue };
+            for part in load_in_parts(&stored.state) {
+                // The rule was loaded meanwhile, and may have resolved these alerts.
+                if memory.lock().evaluated_ms().is_some() {
+                    break;
+                }
+                self.notices.send(rule, part.last_notices(ends_at_ms), right.clone()).await;
+            }
+        }
+    }
+
     /// Shows that the group still has a ruler, for the built-in Alertmanager, which reads the alert state.
     async fn touch_state(&self, epoch: Epoch) -> Infallible {
         loop {
@@ -123,7 +146,10 @@ impl HeldNotices {
             let has_alerts = self.list_prolonged_rules().iter().any(|(_, memory)| {
                 memory.lock().active().any(|(_, alert)| alert.stage.state() == AlertState::Firing)
             });
-            if has_alerts && self.notices.session.state().level >= ClusterLevel::ALERT_STATE {
+            let has_stored_alerts = self.stored.values().any(|rule| rule.strong_count() > 0);
+            if (has_alerts || has_stored_alerts)
+                && self.notices.session.state().level >= ClusterLevel::ALERT_STATE
+            {
                 let take = AlertCommand::Take {
                     right: GroupRight { group: self.notices.group.lease(), epoch },
                     at_ms: TimestampMs::now(),
@@ -143,6 +169,7 @@ impl HeldNotices {
             return;
         }
         let ends_at_ms = TimestampMs::now() + LAST_NOTICE_VALIDITY_MS;
+        self.send_stored(ends_at_ms, &SendRight::Anyone).await;
         for ((_, rule), memory) in self.list_prolonged_rules() {
             let notices = memory.lock().last_notices(ends_at_ms);
             self.notices.send(rule, notices, SendRight::Anyone).await;

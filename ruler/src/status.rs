@@ -200,16 +200,6 @@ impl SharedStatus {
         rule.last_error = error.unwrap_or_default();
     }
 
-    /// Notes why no rule can be evaluated yet. If that lasts, the group counts as stalled for this reason.
-    pub(crate) fn note_waiting(&self, error: &str) {
-        let GroupProgress { status, failed, .. } = &mut *self.0.lock();
-        for (index, rule) in status.rules.iter_mut().enumerate() {
-            failed.insert(index, true);
-            rule.health = RuleHealth::Bad;
-            error.clone_into(&mut rule.last_error);
-        }
-    }
-
     pub(crate) fn note_alerts(&self, index: usize, alerts: Vec<(LabelSet, RuleAlert)>) {
         let alerts = alerts.into();
         self.0.lock().status.rules[index].alerts = alerts;

@@ -8,12 +8,11 @@ use std::time::Duration;
 use cluster::{ControlState, LeaseFence};
 use model::{Epoch, NodeId, TimestampMs};
 use service::chain;
-use session::LiveMembership;
+use session::{LiveMembership, SessionError};
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::alerting::TakeoverError;
 use crate::assignment::{GroupAssignment, assignment, live_rulers};
 use crate::catch_up::{GroupCatchUp, SharedBacklog};
 use crate::group::{EvaluationEnd, GroupEvaluator, GroupMemory};
@@ -25,8 +24,6 @@ use crate::schedule::GroupSchedule;
 pub(crate) const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);
 /// The pause while there is no membership, and after an attempt that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// The longest pause while a group waits for memory. Each attempt has the notifiers renew all its alerts.
-const MEMORY_PAUSE_MAX: Duration = Duration::from_secs(15);
 /// How many groups of a ruler ask for their lease or their state at once. Thousands of calls would delay its heartbeats until it
 /// lost all groups again.
 pub(crate) const TAKEOVERS_AT_ONCE_MAX: usize = 64;
@@ -206,18 +203,12 @@ impl GroupWorker {
     /// Takes over the former holder's state; `false` when the group is no longer this ruler's.
     async fn begin(&mut self, held: &GroupLease) -> bool {
         while let Err(error) = self.load_state(held.epoch).await {
-            let is_memory_short = matches!(error, TakeoverError::Memory { .. });
-            let error = chain(&error);
-            if is_memory_short {
-                warn!(lease = self.lease, error, "a rule group waits for memory");
-                self.evaluator.metrics.failures.inc();
-                self.evaluator.status.note_waiting(&error);
-                let interval = Duration::from_millis(self.schedule.interval_ms() as u64);
-                tokio::time::sleep(interval.min(MEMORY_PAUSE_MAX)).await;
-            } else {
-                info!(lease = self.lease, error, "cannot load the alert state of a rule group; retrying");
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
+            info!(
+                lease = self.lease,
+                error = chain(&error),
+                "cannot load the alert state of a rule group; retrying"
+            );
+            tokio::time::sleep(RETRY_PAUSE).await;
             let assignment =
                 self.assignment_of(&self.evaluator.session.state(), held.membership, &held.left_over_among);
             if assignment != GroupAssignment::Hold(held.epoch) {
@@ -227,7 +218,7 @@ impl GroupWorker {
         true
     }
 
-    async fn load_state(&mut self, epoch: Epoch) -> Result<(), TakeoverError> {
+    async fn load_state(&mut self, epoch: Epoch) -> Result<(), SessionError> {
         let _permit = self.takeovers.acquire().await.expect("nothing closes the semaphore");
         self.evaluator.begin(epoch).await
     }

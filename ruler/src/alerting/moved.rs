@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use alerts::{AlertCommand, AlertingState, FoundAlert, GroupRight, RuleAlertState, RuleId, RuleMemory};
+use alerts::{AlertCommand, AlertingState, FoundAlert, GroupRight, RuleAlertState, RuleId};
 use cluster::ClusterLevel;
 use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::namesakes::{FORMER_NAMESAKES_MAX, list_alerting, list_ids, make_id, match_stored_ids};
-use super::{GroupAlerts, HeldAlerts, commit_error};
+use super::{GroupAlerts, HeldAlerts, commit_error, load_in_parts};
 use crate::RulerError;
 use crate::load::{ConfiguredGroups, LoadedGroup};
 use crate::notices::SharedMemory;
@@ -187,7 +187,7 @@ impl GroupAlerts {
         }
     }
 
-    fn expiry_delay_ms(&self) -> i64 {
+    pub(super) fn expiry_delay_ms(&self) -> i64 {
         self.settings.times.validity_ms(self.group.interval_ms)
     }
 
@@ -240,7 +240,7 @@ impl GroupAlerts {
 
     async fn commit_retirement(&mut self) -> Result<bool, RulerError> {
         self.commit_removed_rules(TimestampMs::now()).await?;
-        if !self.held.memories.is_empty() {
+        if !self.held.memories.is_empty() || !self.held.stored.is_empty() {
             return Ok(true);
         }
         // A group that was begun before the level rose may be in the state only for its progress, or not at all.
@@ -280,15 +280,18 @@ impl GroupAlerts {
     ) -> Result<(), SessionError> {
         self.session.change_alerts(&AlertCommand::Take { right: right.clone(), at_ms: retired_ms }).await?;
         let state = self.session.read_alerts(&right.group).await?;
-        let mut memories: Vec<RuleMemory> = state.rules().values().map(RuleMemory::from_state).collect();
         let now_ms = TimestampMs::now();
         // Another ruler has had the group since, and has given its alerts a later end.
-        if state.touched_ms() > retired_ms && !memories.iter().all(|memory| memory.has_expired(now_ms)) {
+        if state.touched_ms() > retired_ms
+            && !state.rules().values().flat_map(load_in_parts).all(|part| part.has_expired(now_ms))
+        {
             return Ok(());
         }
-        while let Some(mut memory) = memories.pop() {
-            memory.clear();
-            self.report_ends(&Arc::new(Mutex::new(memory))).await?;
+        for rule in state.rules().values() {
+            for mut part in load_in_parts(rule) {
+                part.clear();
+                self.report_ends(&Arc::new(Mutex::new(part))).await?;
+            }
         }
         self.session.change_alerts(&AlertCommand::Drop { right }).await
     }

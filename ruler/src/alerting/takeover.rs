@@ -1,60 +1,115 @@
-//! The memory for the alerts that a ruler takes over with a group.
+//! Loads the alerts that a ruler takes over with a group, one rule at a time.
 //!
-//! A group waits until there is room for all its alerts. A ruler that died of them would pass them on to the next, with all its other groups.
+//! A ruler that died of them would pass them on to the next, with all its other groups. So the alerts of a rule stay in their stored form,
+//! which is several times smaller, until there is memory to load them. Meanwhile that rule fails, and `notices` keeps its alerts firing.
 
-use alerts::GroupAlertState;
-use model::Epoch;
-use session::SessionError;
-use storage::{MemoryError, MemoryReservation};
+use std::sync::{Arc, OnceLock};
+
+use alerts::{RuleAlertState, RuleId, RuleMemory};
+use model::{LabelSet, TimeRange, TimestampMs};
+use parking_lot::Mutex;
+use storage::{MemoryPool, ReaderClass};
+
+use super::GroupAlerts;
+use crate::RulerError;
 
 /// The memory of an alert without its texts: its entries in the maps and sets of its rule, and the map of its annotations.
 const ALERT_BYTES: usize = 1000;
 /// The alert has its labels, and so do its two series.
 const LABEL_COPIES: usize = 3;
-/// Annotations are read in their stored form, and then decoded.
-const ANNOTATION_COPIES: usize = 2;
+/// How many stored alerts are decoded at a time without a reservation.
+const PART_ALERTS_MAX: usize = 256;
 
-/// Why a ruler cannot begin with a group yet.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum TakeoverError {
-    /// The alert state cannot be reached, or the lease is lost already.
-    #[error(transparent)]
-    Session(#[from] SessionError),
-    #[error(
-        "the ruler has no memory to take over the {alerts} alerts of this group, of which {rule} has most"
-    )]
-    Memory { alerts: usize, rule: String, source: MemoryError },
+/// The alerts of a rule that are not loaded yet. No other ruler changes them while the lease lasts.
+pub(crate) struct StoredRule {
+    pub(crate) state: RuleAlertState,
+    /// The gap in the data since the former holder was last heard of.
+    gap: Option<TimeRange>,
+    loaded_bytes: u64,
+    /// Set once the rule has left its group.
+    expires_at_ms: OnceLock<TimestampMs>,
 }
 
-/// The size of a group's alerts. It is kept between attempts, so that alerts which do not fit are read only once.
-pub(super) struct TakeoverSize {
-    /// The lease under which it was measured. No other ruler changes the alerts while that lasts.
-    pub(super) epoch: Epoch,
-    bytes: usize,
-    alerts: usize,
-    largest_rule: String,
-}
-
-impl TakeoverSize {
-    pub(super) fn measure(state: &GroupAlertState, epoch: Epoch) -> Self {
-        let mut bytes = 0;
-        let mut alerts = 0;
-        for (labels, stored) in state.rules().values().flat_map(|rule| &rule.alerts) {
-            bytes += ALERT_BYTES + LABEL_COPIES * labels.as_bytes().len() + ANNOTATION_COPIES * stored.len();
-            alerts += 1;
+impl StoredRule {
+    pub(super) fn new(state: RuleAlertState, gap: Option<TimeRange>) -> Self {
+        let mut loaded_bytes = 0;
+        for (labels, stored) in &state.alerts {
+            loaded_bytes += (ALERT_BYTES + LABEL_COPIES * labels.as_bytes().len() + stored.len()) as u64;
         }
-        let largest = state.rules().values().max_by_key(|rule| rule.alerts.len());
-        let labels = largest.and_then(|rule| rule.alerts.keys().next());
-        let largest_rule = labels.map_or("", |labels| labels.get("alertname")).to_owned();
-        Self { epoch, bytes, alerts, largest_rule }
+        Self { state, gap, loaded_bytes, expires_at_ms: OnceLock::new() }
+    }
+}
+
+/// Loads a rule's alerts a few at a time.
+pub(crate) fn load_in_parts(state: &RuleAlertState) -> impl Iterator<Item = RuleMemory> + Send {
+    let mut rest = state.alerts.iter();
+    std::iter::from_fn(move || {
+        let alerts = rest.by_ref().take(PART_ALERTS_MAX);
+        let alerts = alerts.map(|(labels, stored)| (labels.clone(), Arc::clone(stored))).collect();
+        let part = RuleAlertState { alerts, source: Arc::clone(&state.source), ..*state };
+        (!part.alerts.is_empty()).then(|| RuleMemory::from_state(&part))
+    })
+}
+
+impl GroupAlerts {
+    /// Loads the rules that fit, the smallest first. Returns their series as [`GroupAlerts::begin`] does.
+    pub(super) fn load_smallest_first(
+        &mut self,
+        pool: &Arc<MemoryPool>,
+    ) -> Vec<(Option<usize>, Vec<LabelSet>)> {
+        let mut ids: Vec<RuleId> = self.held.stored.keys().copied().collect();
+        ids.sort_by_key(|id| self.held.stored[id].loaded_bytes);
+        let mut series_by_rule = Vec::new();
+        for id in ids {
+            // Each of the remaining rules tries again at its evaluations, and reports the error there.
+            let Ok(series) = self.load(id, pool) else { break };
+            series_by_rule.push((self.find_index(id), series));
+        }
+        series_by_rule
     }
 
-    /// Reserves the memory. A group without alerts is never refused.
-    pub(super) fn reserve(&self, reservation: &mut MemoryReservation) -> Result<(), TakeoverError> {
-        reservation.grow(self.bytes as u64).map_err(|source| TakeoverError::Memory {
-            alerts: self.alerts,
-            rule: self.largest_rule.clone(),
-            source,
-        })
+    /// Loads the stored alerts of the rule at an index, if it still has any, and returns their series.
+    ///
+    /// # Errors
+    /// [`RulerError::TakeoverMemory`]; then the rule must not be evaluated.
+    pub(crate) fn load_rule(
+        &mut self,
+        index: usize,
+        pool: &Arc<MemoryPool>,
+    ) -> Result<Vec<LabelSet>, RulerError> {
+        let Some(&id) = self.rule_ids.get(&index) else { return Ok(Vec::new()) };
+        self.load(id, pool)
+    }
+
+    fn load(&mut self, id: RuleId, pool: &Arc<MemoryPool>) -> Result<Vec<LabelSet>, RulerError> {
+        let Some(rule) = self.held.stored.get(&id) else { return Ok(Vec::new()) };
+        let mut reservation = pool.query_for(ReaderClass::Rule, u64::MAX, None).empty();
+        reservation
+            .grow(rule.loaded_bytes)
+            .map_err(|source| RulerError::TakeoverMemory { alerts: rule.state.alerts.len(), source })?;
+        let mut memory = RuleMemory::from_state(&rule.state);
+        if let Some(gap) = rule.gap {
+            memory.note_gap(gap);
+        }
+        self.held.stored.remove(&id);
+        let series = memory.series().into_iter().map(|(labels, _)| labels).collect();
+        // The entry may be shared with what sends the alerts, so only its content is replaced.
+        *self.held.memories.entry(id).or_default().lock() = memory;
+        Ok(series)
+    }
+
+    /// Ends the stored alerts of removed rules once they have expired. So deleting a rule helps even if its alerts never fit.
+    pub(super) async fn end_removed_stored_rules(&mut self, slot_ms: TimestampMs) -> Result<(), RulerError> {
+        for (id, rule) in self.held.stored.clone() {
+            let is_removed = self.find_index(id).is_none();
+            if is_removed && *rule.expires_at_ms.get_or_init(|| slot_ms + self.expiry_delay_ms()) <= slot_ms {
+                for mut part in load_in_parts(&rule.state) {
+                    part.clear();
+                    self.commit(id, &Arc::new(Mutex::new(part)), slot_ms).await?;
+                }
+                self.held.stored.remove(&id);
+            }
+        }
+        Ok(())
     }
 }

@@ -122,6 +122,7 @@ impl GroupEvaluator {
     ) -> Result<RuleWrite, RulerError> {
         let index = progress.index;
         let group = Arc::clone(&self.group);
+        self.open_series[index].extend(self.alerts.load_rule(index, &self.memory)?);
         let reservation = self.reserve_memory(index, result.as_deref().unwrap_or_default())?;
         let series = match &group.rules[index] {
             RuleConfig::Recording(rule) => self.recorder.name_results(rule, result?).await?,

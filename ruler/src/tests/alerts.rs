@@ -1,6 +1,6 @@
 //! Alerting rules: what is sent, and what outlives rulers, reloads and unanswered queries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -233,33 +233,69 @@ async fn alerts_follow_their_rules_among_namesakes() {
     }
 }
 
-#[tokio::test]
-async fn a_group_whose_alerts_do_not_fit_waits_alone_and_keeps_them() {
-    let mut bench =
-        RulerBench::new(&format!("{ONE_ALERT}- {{name: h, rules: [{{record: small, expr: one}}]}}\n"));
+const SMALL_RULE: &str = "  - {alert: Small, expr: one}\n";
+/// More than are decoded at a time.
+const STORM_ALERTS: usize = 300;
+
+/// Has a ruler leave a storm of [`ONE_ALERT`] and an alert of [`SMALL_RULE`]. Returns when the storm began, and the work that leaves the next
+/// ruler no memory for it.
+async fn leave_a_storm() -> (RulerBench, Option<i64>, storage::PriorityReservation) {
+    let mut bench = RulerBench::new(&format!("{ONE_ALERT}{SMALL_RULE}"));
+    bench.alerts.times.resend_delay_ms = 200;
     bench.add_querier("q", |query, _| {
-        let instances = if query == "one" { 0..1 } else { 0..20 };
+        let instances = if query == "one" { 0..1 } else { 0..STORM_ALERTS };
         Ok(instances.map(|number| (set(&[("instance", &number.to_string())]), 0.0)).collect())
     });
     bench.control.raise_level();
-    let (first, ruler) = bench.start("r0").await;
-    until(|| active_at(&ruler).is_some() && bench.control.alerts() == 20).await;
+    let (context, ruler) = bench.start("r0").await;
+    until(|| ruler.groups()[0].rules.iter().all(|rule| !rule.alerts.is_empty())).await;
     let active_at_ms = active_at(&ruler);
-    stop(first).await;
-
-    let account = storage::MemoryAccount::new(1_000_000, || 0);
-    let other_work = account.reserve_with_priority(840_000);
+    stop(context).await;
+    let account = storage::MemoryAccount::new(10_000_000, || 0);
     bench.memory = storage::MemoryPool::within(u64::MAX, &account);
-    let (second, ruler) = bench.start("r1").await;
-    let rule = |group: usize| ruler.groups().remove(group).rules.remove(0);
-    until(|| rule(0).last_error.contains("the 20 alerts of this group, of which Down has most")).await;
+    (bench, active_at_ms, account.reserve_with_priority(8_400_000))
+}
+
+#[tokio::test]
+async fn a_rule_whose_alerts_do_not_fit_after_a_takeover_fails_alone_and_keeps_them_firing() {
+    let (mut bench, active_at_ms, other_work) = leave_a_storm().await;
+    let mut notified = bench.add_alertmanager().await;
+    let (context, ruler) = bench.start("r1").await;
+    let rule = |index: usize| ruler.groups().remove(0).rules.remove(index);
+    until(|| rule(0).last_error.contains("no memory to take over the 300 alerts of this rule")).await;
     until(|| rule(1).health == RuleHealth::Good).await;
-    assert_eq!(bench.control.alerts(), 20);
+    let mut first_ends = BTreeMap::new();
+    let mut prolonged = BTreeSet::new();
+    while prolonged.len() <= STORM_ALERTS {
+        for alert in notified.recv().await.expect("the Alertmanager runs") {
+            let labels = alert["labels"].to_string();
+            if *first_ends.entry(labels.clone()).or_insert_with(|| alert["endsAt"].clone()) != alert["endsAt"]
+            {
+                prolonged.insert(labels);
+            }
+        }
+    }
+    assert_eq!(bench.control.alerts(), STORM_ALERTS + 1);
 
     drop(other_work);
     until(|| rule(0).health == RuleHealth::Good).await;
     assert_eq!(active_at(&ruler), active_at_ms);
-    stop(second).await;
+    stop(context).await;
+}
+
+#[tokio::test]
+async fn alerts_that_never_fit_end_with_their_rule_or_group() {
+    for (rules, remaining) in
+        [(format!("groups:\n- name: g\n  rules:\n{SMALL_RULE}"), 1), ("groups: []".into(), 0)]
+    {
+        let (bench, _, _other_work) = leave_a_storm().await;
+        let (context, ruler) = bench.start("r1").await;
+        until(|| ruler.groups()[0].rules[0].health == RuleHealth::Bad).await;
+        bench.replace(&ruler, &rules);
+        until(|| bench.control.alerts() == remaining).await;
+        assert_eq!(bench.control.notified().alerts().count(), STORM_ALERTS + 1 - remaining);
+        stop(context).await;
+    }
 }
 
 #[tokio::test]
