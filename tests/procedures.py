@@ -302,6 +302,7 @@ def move_from_prometheus() -> None:
     alerts = start_receivers()
     prometheus = start_prometheus()
     start_minio()
+    shutil.copy("prometheus.yml", "before.yml")
     configure_shop("norn.yml")
     check, standalone = commands(page, "1. Run beside it")
     run(check)
@@ -325,8 +326,11 @@ def move_from_prometheus() -> None:
     # Each check has compared something, the alert fires in both, and only FewOrders has no answer.
     all_same = r"targets +1 .*rules +4 .*metrics +[1-9].*alerts +1 .*history +1 .*answers +4 +0 +1.*No difference"
     run(compare, all_same)
+    (final,) = commands(page, "5. Switch Prometheus off")
+    run(f"{final}; test $? = 1", "Alertmanager .*NEW does not send there.*remote write to")
     switch_over(prometheus, reload, alerts)
     import_snapshot()
+    run(final, all_same)
     await_series(9190, "min_over_time(job:orders:increase1h[1d]) > 7000")
 
     doctor, copy, recover, cluster, shards = commands("operations/from-one-process.md", "Move the data")

@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 
 use crate::differential::prometheus_with;
 use crate::harness::{
-    NornProcess, RemoteWriter, ScrapeTarget, free_ports, norn_command, now_ms, series, until,
+    NornProcess, RemoteWriter, ScrapeTarget, WebhookInbox, free_ports, norn_command, now_ms, series, until,
 };
 
-/// `FIRST` and `SECOND` are the addresses of the targets.
+/// `FIRST` and `SECOND` are the addresses of the targets, and `INBOX` that of an Alertmanager.
 const JOBS: &str = "
 global: {scrape_interval: 1s, evaluation_interval: 1s, external_labels: {site: eu}}
 rule_files: [rules.yml]
 alerting:
-  alertmanagers: [{path_prefix: /paging, basic_auth: {username: a, password: b}, static_configs: [{targets: [SECOND]}]}]
+  alertmanagers: [{path_prefix: /paging, basic_auth: {username: a, password: b}, static_configs: [{targets: [INBOX]}]}]
   alert_relabel_configs: [{target_label: tier, replacement: 1}]
 scrape_configs:
   - {job_name: forgotten, static_configs: [{targets: [FIRST]}]}
@@ -29,6 +29,8 @@ scrape_configs:
   - {job_name: whole, static_configs: [{targets: [FIRST]}]}
   - {job_name: probed, sample_limit: 900, params: {module: [a]}, static_configs: [{targets: [FIRST]}]}
   - {job_name: detailed, static_configs: [{targets: [FIRST]}]}
+  - {job_name: idle}
+otlp: {promote_resource_attributes: [zone]}
 ";
 
 const RULES: &str = "
@@ -47,7 +49,10 @@ groups:
 ";
 
 /// What is replaced in the two files, and the cause and the words with which it must be reported.
-const MISTAKES: [(&str, &str, &str, &str); 21] = [
+const MISTAKES: [(&str, &str, &str, &str); 24] = [
+    ("[INBOX]", "[SECOND]", "delivery_fails", "it has accepted nothing"),
+    ("  - {job_name: idle", "#", "job_missing", "job idle"),
+    ("attributes: [zone]", "attributes: []", "setting_differs", "otlp.promote_resource_attributes"),
     ("basic_auth: {username: a, password: b}, ", "", "outputs_differ", "only OLD has basic_auth"),
     ("sample_limit: 900, ", "", "setting_differs", "900 in OLD, 0 in NEW"),
     ("prefix: /paging", "prefix: /other", "outputs_differ", "/paging"),
@@ -97,7 +102,9 @@ const MISTAKES: [(&str, &str, &str, &str); 21] = [
 ];
 
 /// The mistakes in flags and in what is pushed, and the effects that others must have.
-const FURTHER_FINDINGS: [(&str, &str); 8] = [
+const FURTHER_FINDINGS: [(&str, &str); 10] = [
+    ("history_differs", "the sum of price"),
+    ("history_differs", "staging"),
     ("history_hole", "series of stock"),
     ("retention_shorter", "2d in NEW"),
     ("history_hole", "jobs holed"),
@@ -115,7 +122,7 @@ enum Setup {
 }
 
 /// Writes the rule file into a new directory, and returns the text of the configuration.
-fn configure(dir: &Path, setup: Setup, targets: &[ScrapeTarget; 2]) -> String {
+fn configure(dir: &Path, setup: Setup, peers: [&str; 3]) -> String {
     let [mut jobs, mut rules] = [JOBS, RULES].map(str::to_owned);
     for (right, wrong, _, _) in MISTAKES.iter().filter(|_| setup == Setup::Wrong) {
         assert!(jobs.contains(right) || rules.contains(right), "{right}");
@@ -124,8 +131,8 @@ fn configure(dir: &Path, setup: Setup, targets: &[ScrapeTarget; 2]) -> String {
     }
     fs::create_dir(dir).expect("a directory");
     fs::write(dir.join("rules.yml"), rules).expect("a file");
-    let [first, second] = targets.each_ref().map(|target| format!("'{}'", target.address));
-    jobs.replace("FIRST", &first).replace("SECOND", &second)
+    let [first, second, inbox] = peers.map(|address| format!("'{address}'"));
+    jobs.replace("FIRST", &first).replace("SECOND", &second).replace("INBOX", &inbox)
 }
 
 /// Pushes 50 minutes of history that end at `end_ms`, which all servers still accept beside their scrapes.
@@ -137,33 +144,36 @@ async fn push_history(address: &str, setup: Setup, end_ms: i64) {
     let written = [
         series("up", &[("job", "holed")], samples(|minute| (15..35).contains(&minute), 1.0)),
         series("up", &[("job", "short")], samples(|minute| minute < 25, 1.0)),
+        series(
+            "up",
+            &[("job", "moved"), ("env", if setup == Setup::Right { "live" } else { "staging" })],
+            samples(|_| false, 1.0),
+        ),
         series("stock", &[], samples(|minute| minute < 50, 1.0)),
         series("price", &[], samples(|_| false, if setup == Setup::Right { 100.0 } else { 200.0 })),
     ];
     RemoteWriter::new(address).write(&written).await.expect("acknowledged");
 }
 
-async fn start_norn(dir: &Path, setup: Setup, targets: &[ScrapeTarget; 2]) -> NornProcess {
+async fn start_norn(dir: &Path, setup: Setup, peers: [&str; 3]) -> NornProcess {
     let window = "storage: {tsdb: {out_of_order_time_window: 1h}}\n";
-    let config = configure(dir, setup, targets) + window;
+    let config = configure(dir, setup, peers) + window;
     fs::write(dir.join("norn.yml"), config).expect("a file");
     let retention =
         format!("--storage.tsdb.retention.time={}", if setup == Setup::Right { "50y" } else { "2d" });
     NornProcess::standalone(dir, free_ports(1), &["--config.file=norn.yml", &retention]).await
 }
 
-/// Returns the exit code and the output.
 async fn compare(dir: &Path, old: &str, new: &str, output: &str) -> (Option<i32>, String) {
+    compare_with(dir, [old, new], &["--queries=queries.txt", "--dashboards=dashboards", "--output", output])
+        .await
+}
+
+/// Returns the exit code and the output.
+async fn compare_with(dir: &Path, servers: [&str; 2], flags: &[&str]) -> (Option<i32>, String) {
     let mut command = norn_command();
-    command.arg("compare").args([old, new].map(|address| format!("http://{address}"))).current_dir(dir);
-    command.args([
-        "--range=8s",
-        "--history=1d",
-        "--queries=queries.txt",
-        "--dashboards=dashboards",
-        "--output",
-        output,
-    ]);
+    command.arg("compare").args(servers.map(|address| format!("http://{address}"))).current_dir(dir);
+    command.args(["--range=8s", "--history=1d"]).args(flags);
     // The targets are served by this test's runtime.
     let ended =
         tokio::task::spawn_blocking(move || command.output()).await.expect("no panic").expect("it starts");
@@ -183,6 +193,8 @@ async fn a_right_move_passes_and_each_mistake_is_found() {
     let dir = dir.path();
     let text = "disk_used{device=\"sda\"} 0.9\n";
     let targets = [ScrapeTarget::start(text).await, ScrapeTarget::start(text).await];
+    let inbox = WebhookInbox::start().await;
+    let peers = [&*targets[0].address, &*targets[1].address, &*inbox.address];
     fs::write(dir.join("queries.txt"), "# A comment.\nprice\ntopk(1, up)\nasked_total\nscalar(up)\n")
         .expect("a file");
     let panel = json!({"title": "Targets", "targets": [{"expr": "count by (job) (up{job=\"pair\", instance=~\"$host\"})"}]});
@@ -196,9 +208,9 @@ async fn a_right_move_passes_and_each_mistake_is_found() {
         fs::write(dir.join("dashboards").join(name), content.to_string()).expect("a file");
     }
     let home = dir.join("old");
-    let (_prometheus, old) = prometheus_with(&configure(&home, Setup::Right, &targets), "", &home).await;
-    let right = start_norn(&dir.join("right"), Setup::Right, &targets).await;
-    let wrong = start_norn(&dir.join("wrong"), Setup::Wrong, &targets).await;
+    let (_prometheus, old) = prometheus_with(&configure(&home, Setup::Right, peers), "", &home).await;
+    let right = start_norn(&dir.join("right"), Setup::Right, peers).await;
+    let wrong = start_norn(&dir.join("wrong"), Setup::Wrong, peers).await;
     let end_ms = now_ms() - 30_000;
     // Each server has its own moments, as if it had scraped.
     push_history(&old, Setup::Right, end_ms).await;
@@ -215,7 +227,7 @@ async fn a_right_move_passes_and_each_mistake_is_found() {
             ("targets", 10),
             ("rules", 7),
             ("alerts", 2),
-            ("history", 11),
+            ("history", 12),
             ("answers", 10),
         ];
         let is_whole = counts.iter().all(|(check, same)| report["checks"][check]["same"] == *same);
@@ -242,4 +254,72 @@ async fn a_right_move_passes_and_each_mistake_is_found() {
 
     let (code, text) = compare(dir, &old, &targets[0].address, "table").await;
     assert!(code == Some(2) && text.contains("NEW answers no query"), "{text}");
+}
+
+/// Writes the files of a server that scrapes the old one and writes to it. `number` is its tenant there and its rule's offset.
+fn configure_switch(home: &Path, old: &str, number: u8) -> String {
+    fs::create_dir(home).expect("a directory");
+    let config = format!(
+        "global: {{scrape_interval: 1s}}\nrule_files: [rules.yml]\nscrape_config_files: [jobs.yml]\n\
+         remote_write: [{{url: 'http://{old}/missing', headers: {{X-Scope-OrgID: t{number}}}}}]\n"
+    );
+    let rules =
+        format!("groups: [{{name: g, query_offset: {number}s, rules: [{{record: one, expr: vector(1)}}]}}]");
+    let jobs = format!(
+        "scrape_configs: [{{job_name: self, label_limit: {number}0, static_configs: [{{targets: ['{old}']}}]}}]"
+    );
+    for (name, text) in [("norn.yml", &config), ("rules.yml", &rules), ("jobs.yml", &jobs)] {
+        fs::write(home.join(name), text).expect("a file");
+    }
+    config
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_final_comparison_finds_what_would_end_with_the_old_server() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let port = free_ports(2);
+    let address = format!("127.0.0.1:{port}");
+    let before = configure_switch(&dir.join("old"), &address, 5)
+        + "alerting: {alertmanagers: [{static_configs: [{targets: ['127.0.0.1:1']}]}]}";
+    fs::write(dir.join("old/before.yml"), before).expect("a file");
+    configure_switch(&dir.join("new"), &address, 6);
+    let old = NornProcess::standalone(&dir.join("old"), port, &["--config.file=norn.yml"]).await;
+    let new = NornProcess::standalone(
+        &dir.join("new"),
+        port + 1,
+        &["--config.file=norn.yml", "--query.timeout=1m"],
+    )
+    .await;
+    let recorded =
+        series("one", &[], (5..25).rev().map(|minutes| (now_ms() - minutes * 60_000, 1.0)).collect());
+    RemoteWriter::new(&old.address).write(&[recorded]).await.expect("acknowledged");
+
+    let flags = [
+        "--final",
+        "--old.config.file=old/before.yml",
+        "--new.config.file=new/norn.yml",
+        "--skip=metrics,answers",
+        "--output=json",
+    ];
+    let expected = [
+        ("outputs_differ", "Alertmanager 127.0.0.1:1/api/v2/alerts"),
+        ("outputs_differ", "the header x-scope-orgid differs"),
+        ("delivery_fails", "/missing"),
+        ("sent_twice", "/missing"),
+        ("needs_old", "NEW scrapes OLD"),
+        ("needs_old", "remote_write"),
+        ("rule_differs", "its query_offset is 5s in OLD, 6s in NEW"),
+        ("setting_differs", "50 in OLD, 60 in NEW"),
+        ("setting_differs", "--query.timeout"),
+        ("recorded_differs", "NEW lacks half or more of its series"),
+    ];
+    until("all mistakes", async || {
+        let (code, text) = compare_with(dir, [&old.address, &new.address], &flags).await;
+        assert_eq!(code, Some(1), "{text}");
+        let report: Value = serde_json::from_str(&text).expect(&text);
+        let unreported = expected.iter().find(|(cause, words)| !is_reported(&report, cause, words));
+        unreported.map_or(Ok(()), |finding| Err(format!("{finding:?} is not in {text}")))
+    })
+    .await;
 }

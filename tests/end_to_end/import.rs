@@ -256,7 +256,7 @@ async fn an_import_fills_what_is_missing_and_names_overlaps_and_gaps() {
 
     crate::recovery::delete(&api, "theirs").await;
     let output = import(&["--again"]);
-    assert!(output.contains(" 480 samples"), "{output}");
+    assert!(output.contains(" 480 samples") && output.contains("repeat those deletes"), "{output}");
     expect("count_over_time(theirs[1d])", 480.0).await;
     import(&["--again", "--interleave"]);
     expect("count_over_time(both[1d])", 770.0).await;
@@ -304,6 +304,9 @@ async fn the_pieces_of_a_tenant_of_mimir_become_one_series() {
             && String::from_utf8_lossy(&refusal.stderr).contains("--label tenant_id=shop"),
         "{refusal:?}"
     );
+    let unnamed =
+        succeeds(&[&import[..], &["--block-label=__out_of_order__=true", "--dry-run"]].concat(), dir.path());
+    assert!(unnamed.contains("get no label for their tenant"), "{unnamed}");
     succeeds(&[&import[..], &["--label=tenant_id=shop"]].concat(), dir.path());
     let stored = until("the imported series", async || {
         let stored = server.api().raw("orders{tenant_id='shop'}[2h]", start_ms + 3_600_000).await?;

@@ -12,7 +12,11 @@
 mod alerts;
 mod answers;
 mod dashboards;
+mod deliveries;
+mod files;
+mod flags;
 mod history;
+mod jobs;
 mod metrics;
 mod mismatch;
 mod outputs;
@@ -22,20 +26,23 @@ mod rules;
 mod servers;
 mod settings;
 mod targets;
+mod yaml;
 
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
 use model::TimestampMs;
+use serde_json::Value;
 use server::fatal::FatalError;
 
 pub(crate) use self::dashboards::list_files;
 use crate::cli::{CompareCheck, CompareFlags, OutputFormat};
 use crate::progress::Progress;
 use crate::tools::print_json;
+use files::ConfigFiles;
 use queries::ComparedQuery;
 use report::{ComparisonReport, Verdict};
-use servers::{ServerPair, StepGrid};
+use servers::{ServerPair, Sides, StepGrid};
 
 /// For how many steps in a row a difference must last. Noise keeps two series apart that long about once in 10^8 tries.
 const LASTING_STEPS: usize = 8;
@@ -51,11 +58,20 @@ const INCOMPLETE: u8 = 2;
 struct Comparison<'a> {
     flags: &'a CompareFlags,
     servers: ServerPair,
+    files: Option<Sides<ConfigFiles>>,
     /// The steps at which answers are compared. The last one is the present of all checks.
     grid: StepGrid,
 }
 
 impl Comparison<'_> {
+    /// Returns the configurations from the user's files, or else as the servers show them.
+    fn configs(&self) -> Sides<&Value> {
+        match &self.files {
+            Some(Sides { old, new }) => Sides { old: &old.config, new: &new.config },
+            None => Sides { old: &self.servers.settings.old.file, new: &self.servers.settings.new.file },
+        }
+    }
+
     /// Returns the first and the last step of the time for which a present difference must have lasted.
     fn recent(&self) -> StepGrid {
         let step_ms = self.grid.step_ms * (LASTING_STEPS as i64 - 1);
@@ -81,11 +97,13 @@ pub(crate) fn run(flags: &CompareFlags) -> Result<(), FatalError> {
         report.add_unknown(CompareCheck::Settings, "the servers", "OLD and NEW are the same URL");
     }
     let queries = queries::read_all(flags, &mut report)?;
+    let files = files::read_both(flags)?;
     crate::tools::print(async |out| {
         let servers = ServerPair::connect(flags).await?;
         let comparison = Comparison {
             flags,
             servers,
+            files,
             grid: grid_of_answers(flags.range, STEP_MS_MIN, TimestampMs::now()),
         };
         let report = Box::pin(run_checks(comparison, queries, report)).await;
@@ -120,9 +138,12 @@ async fn run_checks(
     let runs = |check| !flags.skipped.contains(&check);
     if runs(CompareCheck::Settings) {
         settings::compare(&comparison, &mut report);
+        flags::compare(&comparison, &mut report);
+        jobs::compare(&comparison, &mut report);
     }
     if runs(CompareCheck::Outputs) {
         outputs::compare(&comparison, &mut report).await;
+        deliveries::check(&comparison, &mut report).await;
     }
     if runs(CompareCheck::Targets)
         && let Some(interval_ms) = targets::compare(&comparison, &mut report).await

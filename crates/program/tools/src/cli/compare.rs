@@ -13,7 +13,7 @@ use super::OutputFormat;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum CompareCheck {
-    /// The external labels, the retention, the lookback and the offset of rules.
+    /// The external labels, the retention, flags, and the settings of jobs.
     Settings,
     /// Where alerts and samples are sent.
     Outputs,
@@ -46,6 +46,15 @@ pub struct CompareFlags {
     /// HTTP client configuration for NEW, in promtool's format
     #[arg(long = "new.http.config.file", value_name = "FILE")]
     pub(crate) new_http_file: Option<PathBuf>,
+    /// Configuration file that OLD had before the move, for settings that no API shows
+    #[arg(long = "old.config.file", value_name = "FILE", requires = "new_config_file")]
+    pub(crate) old_config_file: Option<PathBuf>,
+    /// Configuration file of NEW, for settings that no API shows
+    #[arg(long = "new.config.file", value_name = "FILE", requires = "old_config_file")]
+    pub(crate) new_config_file: Option<PathBuf>,
+    /// OLD is about to stop: also fail for outputs that NEW lacks, and for whatever still needs OLD
+    #[arg(long = "final")]
+    pub(crate) is_final: bool,
     /// File of queries, each beginning on a new line; repeatable
     #[arg(long = "queries", value_name = "FILE")]
     pub(crate) query_files: Vec<PathBuf>,

@@ -74,7 +74,11 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
                 report.add_difference(Alerts, cause, &subject, "fires only in OLD".to_owned());
             }
             (None, _) => {
-                let cause = report.cause_of_addition(Cause::AlertsDiffer, labels.get("job"), &names);
+                let cause = match report.cause_of_addition(Cause::AlertsDiffer, labels.get("job"), &names) {
+                    // It pages somebody all the same.
+                    Cause::EndsWithOld => Cause::AlertsDiffer,
+                    cause => cause,
+                };
                 report.add_difference(Alerts, cause, &subject, "fires only in NEW".to_owned());
             }
         }

@@ -157,11 +157,11 @@ fn report_results(
         };
         details.entry(proven.unwrap_or(cause)).or_insert(detail);
     }
-    let differs = details.keys().any(|cause| *cause != Cause::OnlyInNew);
+    let differs = details.keys().any(|cause| cause.counts());
     if let Some(reason) = explain_incomparable(results).filter(|_| !differs) {
         report.add_not_compared(Answers, &query.subject, reason);
     } else {
-        report.add_same(Answers, usize::from(!differs));
+        report.add_same(Answers, usize::from(!differs && !details.contains_key(&Cause::EndsWithOld)));
         query.files.iter().for_each(|file| report.files.entry(file.clone()).or_default().compared += 1);
     }
     for (cause, detail) in details {
@@ -217,6 +217,12 @@ fn find_unmatched<'a>(side: &'a RangeResult, other: &RangeResult) -> Vec<&'a Lab
         find_lasting_difference(values, &StepValues::new(), Tolerance::default()).is_some()
     });
     lasting.map(|(labels, _)| labels).collect()
+}
+
+/// Returns whether a series that both servers have is clearly apart at all of [`LASTING_STEPS`] steps.
+pub(super) fn differs_throughout(values: Sides<&StepValues>, tolerance_percent: u8) -> bool {
+    let tolerance = Tolerance { share: f64::from(tolerance_percent) / 100.0, amount: 0.0 };
+    find_lasting_difference(values.old, values.new, tolerance).is_some()
 }
 
 /// Returns the first step of the first lasting difference.

@@ -15,7 +15,7 @@ use super::servers::{RangeResult, Sides, StepGrid};
 use crate::cli::CompareCheck::{self, Metrics};
 
 /// How many metrics one request names.
-const NAMES_PER_REQUEST_MAX: usize = 100;
+pub(super) const NAMES_PER_REQUEST_MAX: usize = 100;
 /// How many series one request reads. A metric with more is compared by their number alone.
 const SERIES_PER_REQUEST_MAX: usize = 20_000;
 /// The check of alerts covers these, and allows for alerts that are still pending.
@@ -104,7 +104,7 @@ fn split_into_batches(counts: &SeriesCounts) -> Vec<Vec<&str>> {
     batches
 }
 
-fn write_selector(names: &[&str]) -> String {
+pub(super) fn write_selector(names: &[&str]) -> String {
     let mut pattern = String::new();
     for name in names {
         pattern.extend((!pattern.is_empty()).then_some('|'));
@@ -185,7 +185,7 @@ fn compare_series(
 }
 
 /// Returns the series that one side has at both steps, and the other at neither.
-fn lasting_without_match<'a>(side: &'a RangeResult, other: &RangeResult) -> Vec<&'a LabelSet> {
+pub(super) fn lasting_without_match<'a>(side: &'a RangeResult, other: &RangeResult) -> Vec<&'a LabelSet> {
     let unmatched = side.iter().filter(|(labels, values)| values.len() == 2 && !other.contains_key(*labels));
     unmatched.map(|(labels, _)| labels).collect()
 }

@@ -25,7 +25,11 @@ pub(super) enum Cause {
     TargetDown,
     SeriesMissing,
     RetentionShorter,
+    ConfigNotApplied,
     OutputsDiffer,
+    DeliveryFails,
+    SentTwice,
+    NeedsOld,
     RuleMissing,
     RuleFails,
     RuleDiffers,
@@ -34,6 +38,7 @@ pub(super) enum Cause {
     AlertsDiffer,
     HistoryHole,
     HistoryShort,
+    HistoryDiffers,
     LabelsDiffer,
     SeriesAdded,
     TargetDoubled,
@@ -45,11 +50,16 @@ pub(super) enum Cause {
     NeedsAsCluster,
     RecordedDiffers,
     AnswersDiffer,
-    /// The only one that does not count against the move.
+    EndsWithOld,
     OnlyInNew,
 }
 
 impl Cause {
+    /// Returns whether it counts against the move.
+    pub(super) fn counts(self) -> bool {
+        !matches!(self, Self::EndsWithOld | Self::OnlyInNew)
+    }
+
     /// Returns what is wrong, and where to look.
     fn advice(self) -> &'static str {
         match self {
@@ -61,6 +71,17 @@ impl Cause {
             }
             Self::OutputsDiffer => {
                 "Other systems are connected differently: copy alerting, remote_write and remote_read, or give --skip=outputs"
+            }
+            Self::ConfigNotApplied => {
+                "NEW does not run with its file: see its log, then reload or restart it"
+            }
+            Self::DeliveryFails => "NEW cannot deliver: see its log, and check addresses and credentials",
+            Self::SentTwice => {
+                "Both send the same series, which gives false counter resets: stop one of them"
+            }
+            Self::NeedsOld => "NEW still needs OLD: point these jobs and clients at NEW, or remove them",
+            Self::HistoryDiffers => {
+                "NEW has other history: check the import's directory and --label, delete what is wrong, and import again"
             }
             Self::RuleMissing => "NEW has not loaded rules: check rule_files, and its log",
             Self::RuleFails => "Rules fail in NEW: see their errors",
@@ -92,7 +113,10 @@ impl Cause {
                 "External labels change these answers: add as_cluster to the data source, and give --as-cluster"
             }
             Self::RecordedDiffers => {
-                "Answers over recorded series differ: import again, or run norn backfill --replace for that time"
+                "Recorded series differ: import again, or run norn backfill --replace for that time"
+            }
+            Self::EndsWithOld => {
+                "These come from the job that scrapes OLD itself, which does not count as a difference"
             }
             Self::OnlyInNew => "Only NEW has these, which does not count as a difference",
         }
@@ -162,7 +186,7 @@ impl ComparisonReport {
         subject: &str,
         detail: String,
     ) {
-        self.tallies.entry(check).or_default().differences += usize::from(cause != Cause::OnlyInNew);
+        self.tallies.entry(check).or_default().differences += usize::from(cause.counts());
         self.groups.entry(cause).or_default().push(ReportLine { check, subject: subject.to_owned(), detail });
     }
 
@@ -216,6 +240,10 @@ impl ComparisonReport {
             Cause::OnlyInNew => own,
             cause => cause,
         }
+    }
+
+    pub(super) fn ends_with_old(&self, job: &str, names: &[&str]) -> bool {
+        self.cause_of_addition(Cause::OnlyInNew, job, names) == Cause::EndsWithOld
     }
 
     pub(super) fn verdict(&self) -> Verdict {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::time::format_duration_ms;
 use promql::ParserOptions;
 use serde::Deserialize;
 
@@ -96,6 +97,7 @@ pub(super) async fn compare(
                 None => report.add_same(Rules, 1),
             }
         }
+        compare_offsets(name, comparison, report);
         let new_rules = rules.new.get(name).into_iter().flat_map(BTreeMap::keys);
         let (shared, added): (Vec<_>, Vec<_>) =
             new_rules.partition(|definition| old_rules.contains_key(*definition));
@@ -110,6 +112,23 @@ pub(super) async fn compare(
         report.blame_name(name, "", Cause::OnlyInNew);
     }
     queries
+}
+
+fn compare_offsets(name: &str, comparison: &Comparison<'_>, report: &mut ComparisonReport) {
+    if let Some(files) = &comparison.files
+        && let Some((old, new)) = files.old.offsets_ms.get(name).zip(files.new.offsets_ms.get(name))
+        && old != new
+    {
+        let [old, new] = [old, new].map(|offsets_ms| {
+            offsets_ms.iter().map(|ms| format_duration_ms(*ms)).collect::<Vec<_>>().join(" and ")
+        });
+        report.add_difference(
+            Rules,
+            Cause::RuleDiffers,
+            name,
+            format!("its query_offset is {old} in OLD, {new} in NEW"),
+        );
+    }
 }
 
 fn index_by_name(list: GroupList, servers: &ServerPair) -> BTreeMap<String, RulesByDefinition> {

@@ -183,6 +183,15 @@ impl ServerPair {
         self.read_both(old.get(path, &parameters.old), new.get(path, &parameters.new)).await
     }
 
+    /// Returns the member `data` of the new server's response.
+    pub(super) async fn get_from_new(
+        &self,
+        path: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<Value, ServerError> {
+        self.read(self.addresses.new.get(path, &self.choose_clusters(parameters, QueryView::Plain).new)).await
+    }
+
     /// Evaluates a query on both.
     pub(super) async fn query_range(
         &self,

@@ -3,27 +3,26 @@
 use std::collections::BTreeSet;
 
 use cluster::redundancy::STANDALONE;
+use cluster::settings::LATE_WINDOW_MS;
 use model::time::{format_duration_ms, parse_duration_ms};
 use serde_json::Value;
 
 use super::Comparison;
 use super::report::{Cause, ComparisonReport};
 use super::servers::{ApiLabels, Sides};
+use super::yaml::{describe_change, list, parse_amount, to_text};
 use crate::cli::CompareCheck::Settings;
 use crate::import::USUAL_REPLICA_LABELS;
 
 const NOT_SHOWN: &str = "a server does not show it";
-/// The settings of a job that may have no effect until its targets change, with their defaults.
-const JOB_SETTINGS: [(&str, &str); 9] = [
-    ("honor_labels", "false"),
-    ("honor_timestamps", "true"),
-    ("label_limit", "0"),
-    ("label_name_length_limit", "0"),
-    ("label_value_length_limit", "0"),
-    ("native_histogram_bucket_limit", "0"),
-    ("sample_limit", "0"),
-    ("target_limit", "0"),
-    ("track_timestamps_staleness", "false"),
+/// The keys of `otlp` that decide the names and labels of pushed series, with their defaults.
+const OTLP_SETTINGS: [(&str, &str); 6] = [
+    ("convert_histograms_to_nhcb", "false"),
+    ("ignore_resource_attributes", "[]"),
+    ("keep_identifying_resource_attributes", "false"),
+    ("promote_all_resource_attributes", "false"),
+    ("promote_resource_attributes", "[]"),
+    ("translation_strategy", "UnderscoreEscapingWithSuffixes"),
 ];
 
 /// What a server says of itself; `None` where it says nothing.
@@ -36,8 +35,13 @@ pub(super) struct ServerSettings {
     pub(super) retention_ms: Option<u64>,
     lookback_ms: Option<u64>,
     rule_offset_ms: Option<u64>,
-    /// Empty if the flag is not set. In a cluster the rulers' one counts, which no querier shows.
-    external_url: Option<String>,
+    /// False for a cluster of Norn, which shows only the flags of a querier.
+    pub(super) is_one_process: bool,
+    /// The values of flags by their names, or null.
+    pub(super) flags: Value,
+    is_reload_rejected: bool,
+    /// The keys of a Norn's file that are not in force.
+    unapplied: Value,
     /// The whole configuration, or null.
     pub(super) file: Value,
 }
@@ -52,7 +56,6 @@ impl ServerSettings {
         let labels =
             name.map(|_| &cluster["externalLabels"]).or(global.map(|global| &global["external_labels"]));
         let retention = runtime["storageRetention"].as_str().and_then(|text| text.split(" or ").next());
-        let evaluates_rules = name.is_none() || cluster["members"][0]["name"] == STANDALONE;
         let read_duration = |text: Option<&str>| parse_duration_ms(text?).ok();
         Self {
             external_labels: labels.map(read_labels),
@@ -62,7 +65,10 @@ impl ServerSettings {
             lookback_ms: read_duration(flags["query.lookback-delta"].as_str()).filter(|ms| *ms > 0),
             rule_offset_ms: global
                 .map(|global| read_duration(global["rule_query_offset"].as_str()).unwrap_or(0)),
-            external_url: flags["web.external-url"].as_str().filter(|_| evaluates_rules).map(str::to_owned),
+            is_one_process: name.is_none() || cluster["members"][0]["name"] == STANDALONE,
+            flags: flags.clone(),
+            is_reload_rejected: runtime["reloadConfigSuccess"] == false,
+            unapplied: config["notApplied"].clone(),
             file: file.unwrap_or_default(),
         }
     }
@@ -81,14 +87,10 @@ pub(super) fn compare(comparison: &Comparison<'_>, report: &mut ComparisonReport
         (Some(old), Some(new)) => compare_labels(old, new, &comparison.flags.ignored_labels, report),
         _ => report.add_not_compared(Settings, "external labels", NOT_SHOWN),
     }
-    // The servers have different addresses, so only a missing one is wrong.
-    if old.external_url.as_ref().is_some_and(|url| !url.is_empty()) && new.external_url.as_deref() == Some("")
-    {
-        let detail =
-            "only OLD has it, so the links in NEW's alerts name its host: set NEW's public URL".to_owned();
-        report.add_difference(Settings, Cause::SettingDiffers, "--web.external-url", detail);
+    report_unapplied(new, report);
+    if !old.file.is_null() && !new.file.is_null() {
+        compare_push_settings(Sides { old: &old.file, new: &new.file }, report);
     }
-    compare_jobs(&old.file, &new.file, report);
     for (subject, cause, durations_ms) in [
         ("retention", Cause::RetentionShorter, old.retention_ms.zip(new.retention_ms)),
         ("--query.lookback-delta", Cause::SettingDiffers, old.lookback_ms.zip(new.lookback_ms)),
@@ -108,32 +110,38 @@ pub(super) fn compare(comparison: &Comparison<'_>, report: &mut ComparisonReport
     }
 }
 
-/// Compares the jobs that both configurations show.
-fn compare_jobs(old_file: &Value, new_file: &Value, report: &mut ComparisonReport) {
-    let [old_jobs, new_jobs] =
-        [old_file, new_file].map(|file| file["scrape_configs"].as_array().into_iter().flatten());
-    for old_job in old_jobs {
-        let Some(new_job) = new_jobs.clone().find(|job| job["job_name"] == old_job["job_name"]) else {
-            continue;
-        };
-        for (key, default) in JOB_SETTINGS {
-            let [old, new] = [(old_job, old_file), (new_job, new_file)].map(|(job, file)| {
-                // A limit of 0 stands for the global one.
-                let value = [&job[key], &file["global"][key]]
-                    .into_iter()
-                    .find(|value| !value.is_null() && **value != 0);
-                value.map_or(default.to_owned(), |value| value.to_string().trim_matches('"').to_owned())
-            });
-            if old != new {
-                let subject = format!("{key} of job {}", old_job["job_name"]);
-                report.add_difference(
-                    Settings,
-                    Cause::SettingDiffers,
-                    &subject,
-                    format!("{old} in OLD, {new} in NEW"),
-                );
-            }
+/// Reports where the new server does not run as its file says, so that a restart would change or stop it.
+fn report_unapplied(new: &ServerSettings, report: &mut ComparisonReport) {
+    if new.is_reload_rejected {
+        report.add_difference(
+            Settings,
+            Cause::ConfigNotApplied,
+            "the last reload",
+            "it was rejected".to_owned(),
+        );
+    }
+    for setting in list(&new.unapplied) {
+        let [key, reason] = ["key", "message"].map(|name| to_text(&setting[name]).unwrap_or_default());
+        report.add_difference(Settings, Cause::ConfigNotApplied, &key, reason);
+    }
+}
+
+/// Compares the settings that have no effect until clients push to the new server.
+fn compare_push_settings(configs: Sides<&Value>, report: &mut ComparisonReport) {
+    for (key, default) in OTLP_SETTINGS {
+        if let Some(detail) = describe_change(configs.map(|config| &config["otlp"][key]), default) {
+            report.add_difference(Settings, Cause::SettingDiffers, &format!("otlp.{key}"), detail);
         }
+    }
+    let key = "out_of_order_time_window";
+    let windows_ms = configs.map(|config| {
+        let sections = [&config["storage"]["tsdb"], &config["norn"]["storage"]];
+        sections.into_iter().find_map(|section| parse_amount(&to_text(&section[key])?))
+    });
+    let (old_ms, new_ms) = (windows_ms.old.unwrap_or(0), windows_ms.new.unwrap_or(LATE_WINDOW_MS as u64));
+    if new_ms < old_ms {
+        let detail = format!("{} in OLD, {} in NEW", format_duration_ms(old_ms), format_duration_ms(new_ms));
+        report.add_difference(Settings, Cause::SettingDiffers, key, detail);
     }
 }
 

@@ -8,9 +8,9 @@ use serde::Deserialize;
 
 use super::Comparison;
 use super::mismatch::{self, Mismatch, MismatchKind};
-use super::outputs;
 use super::report::{Cause, ComparisonReport};
 use super::servers::{ApiLabels, Sides};
+use super::{jobs, outputs};
 use crate::cli::CompareCheck::Targets;
 
 #[derive(Deserialize)]
@@ -26,6 +26,7 @@ struct Target {
     health: String,
     last_error: String,
     scrape_interval: String,
+    scrape_pool: String,
     scrape_timeout: String,
     scrape_url: String,
 }
@@ -42,6 +43,9 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
             return None;
         }
     };
+    if comparison.flags.is_final {
+        report_scrapes_of_old(&lists, comparison, report);
+    }
     report_doubled(&lists, report);
     let targets: Sides<TargetsByLabels> = lists.map(|list| {
         let targets = list.active_targets.into_iter().flatten();
@@ -59,6 +63,11 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
         );
     } else {
         report_unmatched(&targets, report);
+        jobs::report_idle(
+            comparison,
+            &targets.old.values().map(|target| &*target.scrape_pool).collect(),
+            report,
+        );
     }
     for (labels, old) in &targets.old {
         let Some(new) = targets.new.get(labels) else { continue };
@@ -81,6 +90,25 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
         targets.old.values().filter_map(|target| parse_duration_ms(&target.scrape_interval).ok()).collect();
     intervals_ms.sort_unstable();
     intervals_ms.get(intervals_ms.len() / 2).copied()
+}
+
+/// Reports where the new server still scrapes the old one, and excuses changes in the jobs that scraped nothing else.
+fn report_scrapes_of_old(
+    lists: &Sides<TargetList>,
+    comparison: &Comparison<'_>,
+    report: &mut ComparisonReport,
+) {
+    let is_old_server = |target: &&Target| outputs::is_at(&target.scrape_url, &comparison.flags.old_url);
+    let name_job = |target: &Target| target.labels.get("job").cloned().unwrap_or_default();
+    for job in lists.new.active_targets.iter().flatten().filter(is_old_server).map(name_job) {
+        report.add_difference(Targets, Cause::NeedsOld, &format!("job {job}"), "NEW scrapes OLD".to_owned());
+    }
+    let (own, others): (Vec<&Target>, Vec<&Target>) =
+        lists.old.active_targets.iter().flatten().partition(is_old_server);
+    for job in own.into_iter().map(name_job).filter(|job| others.iter().all(|other| name_job(other) != *job))
+    {
+        blame(&job, Cause::EndsWithOld, report);
+    }
 }
 
 /// Reports the URLs that the new server scrapes more often than the old one, under whichever jobs.
@@ -117,6 +145,7 @@ fn report_unmatched(targets: &Sides<TargetsByLabels>, report: &mut ComparisonRep
     };
     for Mismatch { job, kind, detail, .. } in mismatch::explain(unmatched) {
         let cause = match kind {
+            _ if report.ends_with_old(&job, &[]) => Cause::EndsWithOld,
             MismatchKind::Missing if jobs.new.contains(&*job) => Cause::TargetMissing,
             MismatchKind::Missing => Cause::JobMissing,
             MismatchKind::Added if jobs.old.contains(&*job) => Cause::SeriesAdded,
