@@ -1,5 +1,6 @@
 //! The log, as Raft uses it, with crashes and damage.
 
+mod commits;
 mod crashes;
 mod damage;
 mod engine;
