@@ -10,6 +10,13 @@ from pathlib import Path
 from rendering import BUCKET, CHART, SPOKE, Release, Tree, preset, read
 
 LOOKUP = 'lookup "apps/v1" "StatefulSet" .root.Release.Namespace .name'
+ROLES = ("ingester", "querier", "gateway", "compactor", "scraper", "ruler")
+UNITS = {"": 1, "m": 0.001, "Mi": 2**20, "Gi": 2**30}
+
+
+def parse_quantity(quantity: object) -> float:
+    unit = str(quantity).lstrip("0123456789.")
+    return float(str(quantity).removesuffix(unit)) * UNITS[unit]
 
 
 def immutable(release: Release) -> Tree:
@@ -122,6 +129,19 @@ class Upgrade(unittest.TestCase):
             raised = self.upgrade(after, BUCKET, {"ingester": {"resources": {kind: {"memory": memory}}}})
             self.assertEqual(list_memory(raised, "requests"), list_memory(after, "requests") | {"ingester": memory})
             self.assertIn("more memory: ingester (2Gi before). A pod stays Pending", raised.notes)
+
+    def test_limits_as_low_as_the_requests_of_a_release_stay_valid(self) -> None:
+        for package in sorted(CHART.parent.glob("released/norn-*.tgz")):
+            shutil.unpack_archive(package, self.directory / package.stem)
+            defaults = read(self.directory / package.stem / "norn/values.yaml")
+            limits = {role: defaults[role]["resources"]["requests"] for role in ROLES}
+            release = Release(BUCKET, {role: {"resources": {"limits": limits[role]}} for role in ROLES})
+            pods = map(release.pod, release.named("StatefulSet", "Deployment"))
+            resources = {one["name"]: one["resources"] for pod in pods for one in pod["containers"]}
+            for role in ROLES:
+                for name, limit in limits[role].items():
+                    request = resources[role]["requests"][name]
+                    self.assertLessEqual(parse_quantity(request), parse_quantity(limit), f"{package.name}: {role}")
 
     def test_only_the_large_values_let_pushes_wait(self) -> None:
         flag = "--enable-feature=join-pushes"

@@ -68,6 +68,17 @@ fn commands_and_flags_of_every_release_are_accepted() {
     }
 }
 
+/// Pipelines check a configuration without having its secrets, which 0.4.0 allowed.
+#[test]
+fn a_configuration_passes_its_check_without_its_secrets() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let text = "norn: {cluster: {key_file: secrets/cluster.key}, objstore_file: secrets/objstore.yml}";
+    fs::write(dir.path().join("norn.yml"), text).expect("a file");
+    let output = norn_command().args(["check", "config", "norn.yml"]).current_dir(dir.path()).output();
+    let output = output.expect("the binary starts");
+    assert!(output.status.success(), "{output:?}");
+}
+
 #[tokio::test]
 async fn routes_and_parameters_of_every_release_are_there() {
     let document = openapi().await;
