@@ -4,34 +4,33 @@
     bench/whole_job.py kube-prometheus/manifests --peers DIR [--before OTHER-NORN]
 
 Each scrapes the targets, evaluates kube-prometheus's rules and answers its open dashboards, until Norn and Prometheus have
-cut a block. That takes 1.75 windows. It prints processor time and memory, in all and for each role.
+cut their blocks. That takes a window for each cut, and 0.75 more. It prints processor time and memory for each period, in all
+and for each role, and then the time that it takes to open a dashboard.
 
-The exit status is 1 if a system lacks samples or its block, or if a rule or a panel failed. bench/METHODS.md has the method.
-It needs the packages of bench/requirements.txt.
+The exit status is 1 if a system lacks samples or blocks, or if a rule or a refresh failed or was skipped.
+bench/METHODS.md has the method. It needs the packages of bench/requirements.txt.
 """
 
 import argparse
 import itertools
-import math
 import sys
-import threading
 import time
 from collections.abc import Sequence
 
 from harness import client
-from harness.command import parser_of
+from harness.command import parser_of, print_head, print_row
 from harness.processes import Lab
 from harness.systems import System
-from harness.usage import Usage, print_roles, watch
+from harness.usage import Usage, print_roles, read_machine_idle_seconds, take_readings, watch
 from workload import suites
 from workload.files import Files
-from workload.kubernetes import kubernetes
+from workload.kubernetes import CHURN_AHEAD, kubernetes
 from workload.live import recorded_names
 from workload.measure import Table
 from workload.monitors import Job, add_system_flags, report_scrapes, start_monitors
 from workload.samples import Data
-from workload.suites import Query
-from workload.targets import Targets, make_pages, sum_over_period
+from workload.targets import Page, Targets, make_pages, sum_over_period
+from workload.viewers import Viewer, open_dashboards, report_openings
 
 DASHBOARDS = ["k8s-resources-cluster", "k8s-resources-namespace", "nodes"]
 SCRAPE_INTERVAL_SECONDS = 30
@@ -39,43 +38,12 @@ SCRAPE_INTERVAL_SECONDS = 30
 WARM_SECONDS = 75
 # In windows from the start. Norn cuts the first window at 1.25, and Prometheus soon after 1.5.
 STEADY_WINDOWS = 1.2
-RUN_WINDOWS = 1.75
+WINDOWS_BEYOND_CUTS = 0.75
 WINDOW_SECONDS_MIN = 120
 # vmalert evaluates for a time up to this long ago, so the last results are not counted.
 RULE_DELAY_SECONDS = 60
-
-
-class Viewer(threading.Thread):
-    """Refreshes the open dashboards of one system, with its default caches."""
-
-    def __init__(self, system: System, panels: Sequence[Query], refreshes: range) -> None:
-        super().__init__(daemon=True)
-        self.system = system
-        self.panels = panels
-        self.refreshes = refreshes
-        self.errors: list[str] = []
-        self.with_data: set[Query] = set()
-
-    def run(self) -> None:
-        for due in self.refreshes:
-            time.sleep(max(0, due - time.time()))
-            for panel in self.panels:
-                try:
-                    if b'"result":[]' not in client.get(panel.url(self.system.url, due, {})):
-                        self.with_data.add(panel)
-                except OSError as error:
-                    self.errors.append(f"{panel.name}: {error}")
-
-
-def open_dashboards(monitors: Sequence[System], panels: Sequence[Query], refresh: int, end: float) -> list[Viewer]:
-    """The systems take turns, so that their queries do not compete, and each gets the same number of refreshes."""
-    viewers = []
-    for number, system in enumerate(monitors):
-        last = math.ceil(end) - refresh + number * refresh // len(monitors)
-        earlier = int(end - time.time()) // refresh - 1
-        viewers.append(Viewer(system, panels, range(last - earlier * refresh, last + 1, refresh)))
-        viewers[-1].start()
-    return viewers
+# The longest interval of kube-prometheus's groups, so that all whole periods have the same work.
+PERIOD_SECONDS = 180
 
 
 def choose_window_ms(seconds: int, now_ms: int) -> int:
@@ -86,6 +54,44 @@ def choose_window_ms(seconds: int, now_ms: int) -> int:
 def count_blocks(system: System) -> int:
     name = "prometheus_tsdb_blocks_loaded" if system.name == "prometheus" else "norn_ingester_blocks_published_total"
     return round(sum(system.metric(process, name) for process in system.running))
+
+
+def count_missed_evaluations(system: System) -> int:
+    name = "vmalert_iteration_missed_total" if system.name == "victoria" else "prometheus_rule_group_iterations_missed_total"
+    return round(sum(system.metric(process, name) for process in system.running))
+
+
+def describe_period(usage: Usage, viewer: Viewer, start: float) -> dict[str, object]:
+    roles = usage.group_by_role().items()
+    return {
+        "system": usage.system.name,
+        "millicores": usage.millicores(),
+        "median MB": usage.median_megabytes(),
+        "peak MB": max(usage.megabytes()),
+        "slowest refresh, s": max((refresh.seconds for refresh in viewer.refreshes if refresh.ended >= start), default=""),
+        "blocks": count_blocks(usage.system),
+        "missed evaluations so far": count_missed_evaluations(usage.system),
+        "millicores/MB by role": ", ".join(
+            f"{role} {usage.millicores(*names):.0f}/{usage.median_megabytes(*names):.0f}" for role, names in roles
+        ),
+    }
+
+
+def watch_periods(viewers: Sequence[Viewer], start: float, end: float) -> list[Usage]:
+    """Prints each period as soon as it is over, so that a run that fails late still shows what grew."""
+    usages = watch([viewer.system for viewer in viewers], start)
+    for offset in range(0, round(end - start), PERIOD_SECONDS):
+        began = time.time()
+        idle_before = read_machine_idle_seconds()
+        take_readings(usages, max(min(start + offset + PERIOD_SECONDS, end), began + 1))
+        ended = time.time()
+        machine = {"minute": (ended - start) / 60, "free cores": (read_machine_idle_seconds() - idle_before) / (ended - began)}
+        rows = [machine | describe_period(usage.select(began, ended), viewer, began) for usage, viewer in zip(usages, viewers)]
+        if offset == 0:
+            print_head(*rows[0])
+        for row in rows:
+            print_row(*row.values())
+    return usages
 
 
 def list_rule_errors(system: System) -> list[str]:
@@ -115,13 +121,13 @@ def report_work(table: Table, viewers: Sequence[Viewer], files: Files, start: fl
     return all(blocks.values()) and all(recorded.values()) and not any(errors.values())
 
 
-def report_usage(usages: Sequence[Usage], targets: Targets, start: float, steady_end: float, end: float) -> Table:
+def report_usage(usages: Sequence[Usage], targets: Targets, start: float, steady_end: float, end: float, peer: str) -> Table:
     series = targets.count_series(start, start)
     steady_parts = [usage.select(start, steady_end) for usage in usages]
     for usage, steady in zip(usages, steady_parts):
         print_roles(usage, steady, series, series / targets.interval)
     title = f"{series:,} series, and {targets.count_series(start, end) - series:,} new ones in {end - start:.0f} s"
-    table = Table(title, [usage.system for usage in usages], "prometheus")
+    table = Table(title, [usage.system for usage in usages], peer)
     table.figures("**millicores**", {usage.system.name: usage.millicores() for usage in usages})
     table.figures("before the cut", {usage.system.name: usage.millicores() for usage in steady_parts})
     table.figures("**steady MB**", {usage.system.name: usage.median_megabytes() for usage in steady_parts})
@@ -129,26 +135,42 @@ def report_usage(usages: Sequence[Usage], targets: Targets, start: float, steady
     return table
 
 
-def measure(lab: Lab, args: argparse.Namespace, files: Files) -> bool:
-    data = Data(round(time.time() * 1000), args.scale)
+def make_cluster(scale: float, files: Files) -> tuple[list[Page], dict[str, str]]:
+    """Returns the targets' pages and the dashboards' variables. The series of the past, which are most, are freed."""
+    data = Data(round(time.time() * 1000), scale)
     kubernetes(data, files)
-    targets = Targets(lab, make_pages(data), SCRAPE_INTERVAL_SECONDS)
+    return make_pages(data), data.variables
+
+
+def measure(lab: Lab, args: argparse.Namespace, files: Files) -> bool:
+    pages, variables = make_cluster(args.scale, files)
+    targets = Targets(lab, pages, SCRAPE_INTERVAL_SECONDS)
     began = time.time()
     window_ms = choose_window_ms(args.window, int(began * 1000))
-    end = began + RUN_WINDOWS * window_ms / 1000
+    end = began + (args.cuts + WINDOWS_BEYOND_CUTS) * window_ms / 1000
     monitors = start_monitors(lab, args, Job(targets, files.groups, window_ms))
-    viewers = open_dashboards(monitors, suites.panels(files, data.variables), args.refresh, end)
+    viewers = open_dashboards(monitors, suites.panels(files, variables), args.refresh, end)
     # Only whole intervals count, so that every system has the same number of scrapes and evaluations.
     start = end - (end - time.time() - WARM_SECONDS) // SCRAPE_INTERVAL_SECONDS * SCRAPE_INTERVAL_SECONDS
     steady_seconds = (began + STEADY_WINDOWS * window_ms / 1000 - start) // SCRAPE_INTERVAL_SECONDS * SCRAPE_INTERVAL_SECONDS
     if steady_seconds <= 0:
         sys.exit("the systems took too long to start: choose a longer --window")
     time.sleep(start - time.time())
-    table = report_usage(watch(monitors, end), targets, start, start + steady_seconds, end)
+    missed_before = {system.name: count_missed_evaluations(system) for system in monitors}
+    peer = "prometheus" if "prometheus" in args.systems else "victoria"
+    table = report_usage(watch_periods(viewers, start, end), targets, start, start + steady_seconds, end, peer)
+    missed = {system.name: count_missed_evaluations(system) - missed_before[system.name] for system in monitors}
     for viewer in viewers:
         viewer.join()
+    skipped = {viewer.system.name: viewer.skipped for viewer in viewers}
+    table.notes("missed evaluations of groups", missed)
+    table.notes("skipped refreshes", skipped)
+    # A large scrape that began just before the end may take until its timeout.
+    time.sleep(max(0, end + SCRAPE_INTERVAL_SECONDS - time.time()))
     has_samples = report_scrapes(table, monitors, targets, start, end)
-    return report_work(table, viewers, files, start, end - RULE_DELAY_SECONDS) and has_samples
+    has_worked = report_work(table, viewers, files, start, end - RULE_DELAY_SECONDS)
+    report_openings(monitors, {name: suites.panels(files, variables, name) for name in args.dashboards}, args.viewers, peer)
+    return has_samples and has_worked and not any(missed.values()) and not any(skipped.values())
 
 
 def main() -> None:
@@ -159,7 +181,13 @@ def main() -> None:
     parser.add_argument("--window", type=int, default=360, help="seconds that a block covers")
     parser.add_argument("--dashboards", nargs="+", default=DASHBOARDS, help=f"by default {' '.join(DASHBOARDS)}")
     parser.add_argument("--refresh", type=int, default=30, help="seconds between two refreshes of a dashboard")
+    parser.add_argument("--cuts", type=int, default=1, help="the windows that become blocks during the run")
+    parser.add_argument("--viewers", type=int, default=20, help="who open a dashboard at the same moment, after the run")
     args = parser.parse_args()
+    if args.cuts < 1 or args.viewers < 1:
+        parser.error("--cuts and --viewers must be at least 1")
+    if (args.cuts + WINDOWS_BEYOND_CUTS) * args.window * 1000 > CHURN_AHEAD:
+        parser.error(f"pods are replaced for {CHURN_AHEAD // 1000} seconds: choose fewer --cuts or a shorter --window")
     if args.window < WINDOW_SECONDS_MIN:
         parser.error(f"--window must be at least {WINDOW_SECONDS_MIN}, so that every rule runs")
     files = Files([args.manifests])

@@ -18,7 +18,6 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import NamedTuple
 
 from harness import client
@@ -26,6 +25,7 @@ from harness.cluster import LocalCluster
 from harness.command import parser_of, print_columns
 from harness.processes import Lab
 from harness.systems import COPIES, NO_SCRAPES
+from harness.usage import read_machine_idle_seconds
 from workload.pods import make_pods, parse_series
 from workload.senders import Sender, push_at_random, push_in_sequence
 from workload.store import LEADERS_SECONDS
@@ -69,11 +69,6 @@ def read_counters(cluster: LocalCluster) -> dict[str, float]:
     # Every replica applies each entry.
     counters["entries"] /= COPIES
     return counters
-
-
-def read_machine_idle_seconds() -> float:
-    """Returns the time that the machine's cores were idle or waited for a disk."""
-    return sum(map(int, Path("/proc/stat").read_text().split()[4:6])) / os.sysconf("SC_CLK_TCK")
 
 
 class Measurement:

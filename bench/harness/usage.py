@@ -1,8 +1,10 @@
 """Processor time and memory of systems that run at the same time, in all and for each role."""
 
+import os
 import statistics
 import time
 from collections.abc import Sequence
+from pathlib import Path
 from typing import NamedTuple
 
 from .command import print_head, print_row
@@ -36,6 +38,12 @@ class Usage:
             part.readings[name] = [reading for reading in readings if start <= reading.at <= end]
         return part
 
+    def group_by_role(self) -> dict[str, list[str]]:
+        roles: dict[str, list[str]] = {}
+        for name in self.readings:
+            roles.setdefault(name.split("-")[0], []).append(name)
+        return roles
+
     def millicores(self, *names: str) -> float:
         ends = [(self.readings[name][0], self.readings[name][-1]) for name in names or self.readings]
         return 1000 * sum((last.cpu_seconds - first.cpu_seconds) / (last.at - first.at) for first, last in ends)
@@ -49,27 +57,34 @@ class Usage:
         return statistics.median(self.megabytes(*names))
 
 
+def read_machine_idle_seconds() -> float:
+    """Returns the time that the machine's cores were idle or waited for a disk."""
+    return sum(map(int, Path("/proc/stat").read_text().split()[4:6])) / os.sysconf("SC_CLK_TCK")
+
+
 def watch(systems: Sequence[System], until: float) -> list[Usage]:
     usages = [Usage(system) for system in systems]
     for system in systems:
         system.forget_peak()
+    take_readings(usages, until)
+    return usages
+
+
+def take_readings(usages: Sequence[Usage], until: float) -> None:
     while True:
         for usage in usages:
             usage.take_reading()
         seconds_left = until - time.time()
         if seconds_left <= 0:
-            return usages
+            return
         time.sleep(min(READING_INTERVAL_SECONDS, seconds_left))
 
 
 def print_roles(usage: Usage, steady: Usage, series: int, samples_per_second: float) -> None:
     """Prints a row for each role, of all its processes together. `steady` is the part of `usage` without a block cut."""
-    roles: dict[str, list[str]] = {}
-    for name in usage.readings:
-        roles.setdefault(name.split("-")[0], []).append(name)
     memory_titles = ["steady MB", "bytes a series", "peak MB", "peak with mapped files"]
     print_head(usage.system.name, "processes", "millicores", "µs a sample", *memory_titles)
-    for role, names in roles.items():
+    for role, names in usage.group_by_role().items():
         millicores = usage.millicores(*names)
         megabytes = steady.median_megabytes(*names)
         peaks = [max(usage.megabytes(*names)), usage.system.megabytes("VmHWM", *names)]

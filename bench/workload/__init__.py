@@ -19,4 +19,5 @@ pods        a data set of equal targets
 targets     serves a data set as scrape targets, and checks what was stored
 senders     pushes it
 monitors    systems that scrape and evaluate rules
+viewers     people who look at their dashboards
 """

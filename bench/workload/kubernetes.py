@@ -13,6 +13,8 @@ WORKLOADS = 140
 NAMESPACES = 10
 API_RESOURCES = 25
 HISTORY = 5 * HOUR
+# Pods are replaced for this long after the data set's end, for runs in real time.
+CHURN_AHEAD = HOUR
 PAGE_BYTES = 4096
 VERBS = ["GET", "LIST", "POST", "PUT", "PATCH", "DELETE"]
 SCOPES = ["resource", "namespace", "cluster"]
@@ -122,7 +124,7 @@ def kubelet(data: Data, number: int) -> Target:
 def cron_job(state: Target, cadvisors: list[Target], number: int) -> None:
     """Adds a job that runs for six minutes, every quarter of an hour."""
     app = f"app-{number}"
-    for start in range(state.start + number * 5000, state.data.end + HOUR, 15 * MINUTE):
+    for start in range(state.start + number * 5000 % HOUR, state.data.end + CHURN_AHEAD, 15 * MINUTE):
         job = f"{app}-{start // MINUTE}"
         state.part(start, start + 45 * MINUTE).constant("kube_job_owner", job_name=job, owner_kind="CronJob", owner_name=app)
         pod(state.part(start, start + 6 * MINUTE), cadvisors, ("Job", job), [app])
@@ -134,7 +136,7 @@ def deployment(state: Target, cadvisors: list[Target], number: int) -> None:
     for kind in ("spec_replicas", "status_replicas_available", "status_replicas_updated"):
         state.constant(f"kube_deployment_{kind}", 3, deployment=app)
     state.constant("kube_deployment_metadata_generation kube_deployment_status_observed_generation", 3, deployment=app)
-    for start, end in data.lives(state.start, data.end + HOUR, 6 * HOUR):
+    for start, end in data.lives(state.start, data.end + CHURN_AHEAD, 6 * HOUR):
         replica_set = f"{app}-{data.word(10)}"
         state.part(start).constant("kube_replicaset_owner", replicaset=replica_set, owner_kind="Deployment", owner_name=app)
         for _ in range(3):

@@ -28,6 +28,7 @@ def add_system_flags(parser: argparse.ArgumentParser, default: list[str]) -> Non
     parser.add_argument("--systems", nargs="+", choices=choices, default=default, help=f"by default {' '.join(default)}")
     parser.add_argument("--before", type=os.path.abspath, help=f"a second build, whose systems have the suffix {BEFORE}")
     parser.add_argument("--scrapers", type=int, default=2, help="of a cluster")
+    parser.add_argument("--shards", type=int, default=3, help="with which a cluster starts")
 
 
 def start_monitors(lab: Lab, args: argparse.Namespace, job: Job) -> list[System]:
@@ -49,7 +50,7 @@ def start_monitor(lab: Lab, name: str, args: argparse.Namespace, job: Job) -> Sy
         case "standalone":
             return systems.standalone(lab, norn, f"--storage.block-duration={window}", name=name, config=config)
     flag = f"--config.prometheus-file={lab.home / name}/prometheus.yml"
-    cluster = LocalCluster(lab, norn, flag, name=name, cluster={"shards": 3}, storage={"block_duration": window})
+    cluster = LocalCluster(lab, norn, flag, name=name, cluster={"shards": args.shards}, storage={"block_duration": window})
     cluster.file("prometheus.yml", config)
     cluster.boot("gateway-0", "compactor-0", "ruler-0", *(f"scraper-{number}" for number in range(args.scrapers)))
     return cluster
@@ -57,7 +58,8 @@ def start_monitor(lab: Lab, name: str, args: argparse.Namespace, job: Job) -> Sy
 
 def start_victoria(lab: Lab, peers: str, job: Job, rule_file: str) -> System:
     """Starts one server and vmagent, and vmalert if there are rules."""
-    system = systems.victoria(lab, peers)
+    # Its queries may then wait for their turn as long as those of the others.
+    system = systems.victoria(lab, peers, "-search.maxQueueDuration=2m")
     flags = {
         "vmagent": [
             f"-promscrape.config={system.file('vmagent.yml', job.targets.make_config())}",

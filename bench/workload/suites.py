@@ -36,10 +36,12 @@ def rules(files: Files) -> list[Query]:
     return [Query(rule.get("record") or rule["alert"], one_line(rule["expr"])) for rule in files.rules()]
 
 
-def panels(files: Files, variables: Mapping[str, str]) -> list[Query]:
-    """Returns the distinct queries of the dashboards, over an hour."""
+def panels(files: Files, variables: Mapping[str, str], dashboard: str = "") -> list[Query]:
+    """Returns the distinct queries of one dashboard or of all, over an hour."""
     found: dict[tuple[str, bool], Query] = {}
     for panel in files.panels:
+        if dashboard and panel.dashboard != dashboard:
+            continue
         expression = fill_in(panel.expression, variables)
         name = f"{panel.dashboard} {len(found) + 1}"
         found.setdefault((expression, panel.is_instant), Query(name, expression, 0 if panel.is_instant else HOUR))

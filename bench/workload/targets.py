@@ -4,7 +4,9 @@
 
 import contextlib
 import functools
+import gc
 import itertools
+import resource
 import socket
 import threading
 import time
@@ -93,6 +95,13 @@ class Targets:
         self.pages = pages
         self.interval = interval
         self.scrapes = [0] * len(pages)
+        # With a million series, a first rendering or a garbage collection would hold up all scrapes for seconds.
+        for page in pages:
+            page.render(time.time() * 1000)
+        gc.freeze()
+        # Each system keeps a connection to each target.
+        _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
         self.port = lab.ports(1)
         self.listener = lab.enter_context(socket.create_server(("127.0.0.1", self.port), backlog=BACKLOG))
         # Closing alone would not wake the thread that accepts.
@@ -119,7 +128,8 @@ class Targets:
             {"targets": [f"127.0.0.1:{self.port}"], "labels": page.target_labels | {"__metrics_path__": f"/{number}"}}
             for number, page in enumerate(self.pages)
         ]
-        job = {"job_name": "targets", "scrape_interval": f"{self.interval}s", "honor_labels": True, "static_configs": groups}
+        times = {"scrape_interval": f"{self.interval}s", "scrape_timeout": f"{self.interval}s"}
+        job = {"job_name": "targets", **times, "honor_labels": True, "static_configs": groups}
         return {"scrape_configs": [job]}
 
     def count_series(self, start: float, end: float) -> int:
