@@ -1,7 +1,7 @@
 //! Remote write from storage: the leader of each shard sends what the shard has stored (`docs/design/ingestion.md#remote-write-from-storage`).
 //!
 //! The shard's log says what each receiver lacks ([`crate::shard::positions`]). [`supervisor`] runs one [`sender`] for each
-//! receiver while this replica leads. A sender divides a round into slices of time, [`slice`] reads one from heads and blocks, and
+//! receiver while this replica leads. A sender divides a round into slices of time, [`slice`] reads one from each [`source`], and
 //! [`requests`] delivers its samples.
 //!
 //! Nothing else waits for a sender: heads are dropped and blocks are deleted as usual, and a sender that loses its source reads the slice again.
@@ -10,6 +10,7 @@ mod metrics;
 mod requests;
 mod sender;
 mod slice;
+mod source;
 pub(crate) mod supervisor;
 
 use std::collections::BTreeMap;
@@ -76,11 +77,12 @@ impl ConfiguredReceivers {
     }
 }
 
+/// Commits a change, and returns its log index.
 async fn propose_change(
     replica: &ShardReplica,
     receiver: &str,
     change: PositionChange,
-) -> Result<(), ConsensusError> {
+) -> Result<u64, ConsensusError> {
     let command = ShardCommand::Position { receiver: receiver.to_owned(), change };
-    replica.group.propose(command.encode()).await.map(drop)
+    replica.group.propose(command.encode()).await.map(|applied| applied.index)
 }

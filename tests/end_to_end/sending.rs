@@ -4,12 +4,19 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use axum::Router;
+use axum::body::Bytes;
+use axum::http::StatusCode;
+use prost::Message as _;
+use proto::prometheus::{Histogram, Label, Sample, TimeSeries, WriteRequest};
 use serde_json::{Value, json};
 
 use crate::harness::relay::{LinkQuality, NetworkRelay};
 use crate::harness::{
-    ApiClient, LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, exact_now_ms, free_ports, series, until,
+    ApiClient, BinaryRelease, LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, exact_now_ms, free_ports,
+    series, until,
 };
+use crate::stored;
 
 const SERIES: usize = 40;
 const WINDOW_MS: i64 = 5000;
@@ -148,6 +155,107 @@ async fn two_clusters_that_send_to_each_other_do_not_loop() {
     let own = [series("own", &[], vec![(exact_now_ms(), 1.0)])];
     until("an acknowledgement", async || RemoteWriter::new(&west.address).write(&own).await).await;
     wait_for_metric(&west.api(), "norn_remote_write_samples_sent_total{remote_name=\"filtered\"} 1").await;
+}
+
+/// Waits until the late head is dropped, and a block of at least this level covers a time.
+async fn wait_for_block(api: &ApiClient, time_ms: i64, level_min: i64) {
+    until("a block", async || {
+        let status = api.data("/api/v1/status/blocks", &[]).await?;
+        let mut blocks = status["blocks"].as_array().cloned().unwrap_or_default();
+        blocks
+            .retain(|block| (block["minTime"].as_i64()..block["maxTime"].as_i64()).contains(&Some(time_ms)));
+        let is_there = blocks.iter().any(|block| block["level"].as_i64() >= Some(level_min));
+        is_there.then_some(()).ok_or(status.to_string())
+    })
+    .await;
+    wait_for_metric(api, "norn_ingester_shard_late_bytes{shard=\"1\"} 0").await;
+}
+
+#[tokio::test]
+async fn an_echo_of_samples_in_blocks_is_not_sent_again() {
+    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
+    let link = NetworkRelay::start(&hub.address).await;
+    let config = configure(near.path(), "east", &[receiver("hub", &link.address, "0s")]);
+    let norn =
+        NornProcess::standalone(near.path(), free_ports(1), &[&config, "--storage.block-duration=2s"]).await;
+    let api = norn.api();
+    let remote = RemoteWriter::new(&norn.address);
+    let first_ms = write(&remote, exact_now_ms() - 10_000).await;
+    let mut times_ms = vec![first_ms, write(&remote, exact_now_ms()).await];
+    wait_for_block(&api, first_ms, 0).await;
+    let late_ms = write(&remote, first_ms / 2000 * 2000 - 3_600_000).await;
+    wait_for_block(&api, late_ms, 0).await;
+    times_ms.extend([late_ms, write(&remote, exact_now_ms()).await]);
+    wait_for_samples(&hub.api(), &times_ms).await;
+
+    // While a round is held up, the echo and a new sample are merged with the old block.
+    link.set(LinkQuality::Cut);
+    times_ms.push(write(&remote, exact_now_ms()).await);
+    until("a failed request", async || {
+        let log = norn.log_text();
+        log.contains("cannot send stored samples").then_some(()).ok_or(log)
+    })
+    .await;
+    write(&remote, late_ms).await;
+    times_ms.push(write(&remote, late_ms + 1).await);
+    wait_for_block(&api, late_ms, 1).await;
+    link.set(LinkQuality::Open(Duration::ZERO));
+    wait_for_samples(&hub.api(), &times_ms).await;
+
+    // Queries ignore another value, so no receiver may get it.
+    let other = [series("m", &[("i", "0")], vec![(late_ms, 1.0)])];
+    until("a late head without that time", async || remote.write(&other).await).await;
+    times_ms.push(write(&remote, exact_now_ms()).await);
+    wait_for_samples(&hub.api(), &times_ms).await;
+    wait_for_metric(&api, "norn_remote_write_samples_refused_total{remote_name=\"hub\"} 0").await;
+    let sent = times_ms.len() * SERIES;
+    wait_for_metric(&api, &format!("norn_remote_write_samples_sent_total{{remote_name=\"hub\"}} {sent}"))
+        .await;
+}
+
+/// Answers as a Prometheus without native histograms does.
+async fn refuse_histograms(body: Bytes) -> (StatusCode, &'static str) {
+    let body = snap::raw::Decoder::new().decompress_vec(&body).expect("it is compressed");
+    let request = WriteRequest::decode(body.as_slice()).expect("remote write 1.0");
+    if request.timeseries.iter().all(|series| series.histograms.is_empty()) {
+        return (StatusCode::NO_CONTENT, "");
+    }
+    (StatusCode::INTERNAL_SERVER_ERROR, "native histograms are disabled\n")
+}
+
+#[tokio::test]
+async fn refused_histograms_hold_up_nothing_else() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    tokio::spawn(axum::serve(listener, Router::new().fallback(refuse_histograms)).into_future());
+    let config = configure(dir.path(), "east", &[receiver("old", &address, "0s")]);
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[&config]).await;
+    let now_ms = exact_now_ms();
+    let mixed = TimeSeries {
+        labels: vec![Label { name: "__name__".to_owned(), value: "mixed".to_owned() }],
+        samples: vec![Sample { timestamp: now_ms - 1, value: 1.0 }],
+        histograms: vec![Histogram { timestamp: now_ms, ..stored::histogram(1) }],
+        ..TimeSeries::default()
+    };
+    let request = WriteRequest { timeseries: vec![mixed], ..WriteRequest::default() };
+    until("an acknowledgement", async || RemoteWriter::new(&norn.address).write_request(&request).await)
+        .await;
+    let api = norn.api();
+    wait_for_status(&api, "/0/skipped/1", Some(json!(now_ms))).await;
+    wait_for_metric(&api, "norn_remote_write_samples_sent_total{remote_name=\"old\"} 1").await;
+    wait_for_metric(&api, "norn_remote_write_samples_refused_total{remote_name=\"old\"} 1").await;
+}
+
+#[tokio::test]
+async fn a_receiver_below_its_cluster_level_raises_the_alarm() {
+    let dir = tempfile::tempdir().expect("a directory");
+    stored::unpack(&stored::stored().join("0.5.0-level-6"), dir.path());
+    let receivers = json!([receiver("hub", &format!("127.0.0.1:{}", free_ports(1)), "0s")]);
+    let norn = stored::start(BinaryRelease::Today, dir.path(), &format!("remote_write: {receivers}")).await;
+    wait_for_metric(&norn.api(), "norn_alarm_causes{alarm=\"NornRemoteWriteBehind\"} 1").await;
+    wait_for_status(&norn.api(), "/0", None).await;
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@
 //! From level 7 on, the limits in the first one exempt ended series.
 //! `stores_a_directory_with_replacements` writes a third, with a replacement that stands and one that was undone.
 //! `stores_a_directory_with_uploads` writes a fourth, with an uploaded rule group and a deleted one.
-//! `stores_a_directory_with_a_backlog` writes a fifth, with samples that a receiver of remote write still lacks.
+//! `stores_a_directory_with_a_backlog` writes a fifth, with samples that a receiver of remote write still lacks, in a snapshot and after it.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -120,7 +120,7 @@ async fn what_every_release_stored_opens_whole() {
     }
 }
 
-fn histogram(step: i64) -> Histogram {
+pub(crate) fn histogram(step: i64) -> Histogram {
     use proto::prometheus::histogram::{Count, ZeroCount};
     Histogram {
         timestamp: START_MS + step * STEP_MS,
@@ -430,15 +430,16 @@ async fn stores_a_directory_with_a_backlog() {
     let norn = start(BinaryRelease::Earlier(&binary), dir.path(), &unreachable).await;
     let api = norn.api();
     crate::backfill::await_level(&api).await;
-    for step in 0..STEPS {
+    for step in 0..STEPS - 1 {
         write(&norn, step).await;
     }
-    let level = until("a published block", async || {
-        let status = api.data("/api/v1/status/cluster", &[]).await?;
-        let is_published = status["shards"][0]["publishedUntil"].is_i64();
-        if is_published { Ok(status["level"].clone()) } else { Err(status.to_string()) }
+    until("a snapshot with the positions", async || {
+        let log = norn.log_text();
+        log.contains("snapshot taken, log truncated").then_some(()).ok_or(log)
     })
     .await;
+    write(&norn, STEPS - 1).await;
+    let level = api.data("/api/v1/status/cluster", &[]).await.expect("the status")["level"].clone();
     drop(norn);
     pack(dir.path(), &json!({}), &stored().join(format!("{}-level-{level}-backlog", read_release(&binary))));
 }

@@ -4,16 +4,17 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use block::BlockSeries;
 use chunk::ChunkError;
-use model::{SampleValue, Samples, TimeRange};
+use hashbrown::{HashMap, HashSet};
+use model::{LabelSet, SampleValue, Samples, TimeRange, TimestampMs};
 use remote_write_client::{DeliveryOutcome, DirectClient, RemoteItem, RemoteValue};
-use selection::{DeleteSet, ExternalLabels};
+use selection::ExternalLabels;
 use service::{Backoff, blocking};
 use tokio::time::{Instant, sleep};
 
 use super::sender::{SendingError, SkippedSpan};
-use super::slice::RoundSlice;
+use super::slice::{RoundSlice, SeriesGroup};
+use super::source::SourceSeries;
 use crate::shard::unsent::{UnsentSpans, cover};
 
 /// How long a request is repeated. Then its slice starts again, which frees dropped heads and applies retention and the age limit.
@@ -23,10 +24,11 @@ const RETRY_MS_MAX: u64 = 300_000;
 struct RequestBuilder {
     client: Arc<DirectClient>,
     external: ExternalLabels,
-    deletes: DeleteSet,
     spans: Arc<UnsentSpans>,
     range: TimeRange,
-    series: VecDeque<BlockSeries>,
+    series: VecDeque<SourceSeries>,
+    /// What earlier sources have of these series.
+    earlier: HashMap<LabelSet, Vec<SourceSeries>>,
     decoded: VecDeque<RemoteItem>,
 }
 
@@ -43,14 +45,34 @@ impl RequestBuilder {
         Ok(self.decoded.drain(..samples_max.min(self.decoded.len())).collect())
     }
 
-    fn decode(&mut self, series: &BlockSeries, samples: &mut Samples) -> Result<(), ChunkError> {
+    /// Returns the times at which earlier sources have samples of a series.
+    fn read_earlier_times(
+        &self,
+        labels: &LabelSet,
+        samples: &mut Samples,
+    ) -> Result<HashSet<TimestampMs>, ChunkError> {
+        let mut times = HashSet::new();
+        for series in self.earlier.get(labels).into_iter().flatten() {
+            samples.clear();
+            chunk::read_merged(&series.chunks, self.range.start, self.range.end, samples)?;
+            times.extend(
+                samples.timestamps.iter().copied().filter(|time_ms| !series.deleted.contains(*time_ms)),
+            );
+        }
+        Ok(times)
+    }
+
+    fn decode(&mut self, series: &SourceSeries, samples: &mut Samples) -> Result<(), ChunkError> {
         let Some(labels) = self.client.relabel(&series.labels, &self.external) else { return Ok(()) };
         let spans = self.spans.of_series(series.labels.stable_hash(), self.range);
-        let deleted = self.deletes.for_series(&series.labels);
+        let earlier_times = self.read_earlier_times(&series.labels, samples)?;
         samples.clear();
         chunk::read_merged(&series.chunks, self.range.start, self.range.end, samples)?;
         for (position, time_ms) in samples.timestamps.iter().copied().enumerate() {
-            if !spans.clone().any(|span| span.contains(time_ms)) || deleted.contains(time_ms) {
+            if !spans.clone().any(|span| span.contains(time_ms))
+                || series.deleted.contains(time_ms)
+                || earlier_times.contains(&time_ms)
+            {
                 continue;
             }
             let value = samples.value(position);
@@ -65,29 +87,30 @@ impl RequestBuilder {
 
 impl RoundSlice<'_> {
     /// Sends the samples that some series have in this slice, one request at a time.
-    pub(super) async fn send_series(
-        &self,
-        series: Vec<BlockSeries>,
-        deletes: DeleteSet,
-    ) -> Result<(), SendingError> {
+    pub(super) async fn send_series(&self, group: SeriesGroup) -> Result<(), SendingError> {
+        let _reservation = group.reservation;
+        let mut earlier: HashMap<LabelSet, Vec<SourceSeries>> = HashMap::new();
+        for series in group.earlier {
+            earlier.entry(series.labels.clone()).or_default().push(series);
+        }
         let mut builder = RequestBuilder {
             client: Arc::clone(&self.sender.client),
             external: session::external_labels(&self.state),
-            deletes,
             spans: Arc::clone(&self.spans),
             range: self.range,
-            series: series.into(),
+            series: group.series.into(),
+            earlier,
             decoded: VecDeque::new(),
         };
-        loop {
+        while !builder.series.is_empty() || !builder.decoded.is_empty() {
             let items;
             (items, builder) =
                 blocking(move || builder.next_request().map(|items| (items, builder))).await??;
-            if items.is_empty() {
-                return Ok(());
+            if !items.is_empty() {
+                self.deliver(&items).await?;
             }
-            self.deliver(&items).await?;
         }
+        Ok(())
     }
 
     async fn deliver(&self, items: &[RemoteItem]) -> Result<(), SendingError> {
@@ -100,7 +123,7 @@ impl RoundSlice<'_> {
         let deadline =
             Instant::now() + Duration::from_millis(RETRY_MS_MAX.min(sender.age_max_ms().unwrap_or(u64::MAX)));
         let refused = loop {
-            match sender.client.send(items.to_vec()).await {
+            match sender.client.send(items).await {
                 DeliveryOutcome::Stored => break 0,
                 DeliveryOutcome::Refused { samples, reason } => {
                     self.note_refusal(items, reason);

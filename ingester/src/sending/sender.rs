@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use block::BlockError;
+use cluster::ControlState;
 use consensus::ConsensusError;
 use head::HeadError;
 use model::{ShardId, TimeRange, TimestampMs};
@@ -42,7 +43,7 @@ pub(super) enum SendingError {
     Decode(#[from] chunk::ChunkError),
     #[error("cannot read a delete")]
     ReadDelete(#[from] cluster::InvalidDelete),
-    #[error("no memory to open a block")]
+    #[error("no memory to read samples")]
     Reserve(#[from] storage::MemoryError),
     #[error("reading was interrupted")]
     Interrupted(#[from] tokio::task::JoinError),
@@ -59,6 +60,15 @@ pub(super) struct SkippedSpan {
     pub(super) times: TimeRange,
     pub(super) reason: String,
 }
+
+/// The control state from just before a round began. Its blocks have no sample that was stored for a later round.
+struct RoundStart {
+    index: u64,
+    state: Arc<ControlState>,
+}
+
+/// The starts of the last two rounds that a sender began, the later one first.
+type RoundStarts = [Option<RoundStart>; 2];
 
 /// The sender of one shard and one receiver.
 pub(super) struct ReceiverSender {
@@ -119,9 +129,14 @@ impl ReceiverSender {
         let interval =
             Duration::from_millis(self.client.config().queue.batch_deadline_ms).max(ROUND_INTERVAL_MIN);
         let mut backoff = Backoff::new(ROUND_INTERVAL_MIN, RETRY_PAUSE_MAX);
+        let mut starts = RoundStarts::default();
         loop {
             let began = Instant::now();
-            if let Err(error) = self.send_round().await {
+            if let Err(error) = self.send_round(&mut starts).await {
+                // The objects of a replaced block may be gone. Doing without it only causes repeats.
+                if matches!(error, SendingError::ReadBlock(_)) {
+                    starts = RoundStarts::default();
+                }
                 self.note_failure(&service::chain(&error));
                 sleep(backoff.next_pause()).await;
             } else {
@@ -132,7 +147,7 @@ impl ReceiverSender {
     }
 
     /// Finishes the round that is under way, or else one with the samples that wait.
-    async fn send_round(&self) -> Result<(), SendingError> {
+    async fn send_round(&self, starts: &mut RoundStarts) -> Result<(), SendingError> {
         let replica = &self.shard.replica;
         let remote = &self.label.remote_name;
         let Some(since_ms) = self.read_position(SendPosition::waiting_since_ms) else { return Ok(()) };
@@ -140,10 +155,17 @@ impl ReceiverSender {
             self.check_parents(since_ms).await?;
         }
         if self.read_position(|position| position.round.clone()).is_none() {
-            propose_change(replica, remote, PositionChange::Begin).await?;
+            let state = self.shard.feed.state();
+            let index = propose_change(replica, remote, PositionChange::Begin).await?;
+            // If another leader's round was still under way, samples have been waiting since before this state.
+            if self.read_position(|position| position.round.as_ref().map(|round| round.index)) == Some(index)
+            {
+                starts[1] = starts[0].replace(RoundStart { index, state });
+            }
         }
         while let Some(round) = self.read_position(|position| position.round.clone()) {
-            let (next_ms, skipped) = self.send_next_slice(&round).await?;
+            let before = starts.iter().flatten().find(|start| start.index < round.index);
+            let (next_ms, skipped) = self.send_next_slice(&round, before.map(|start| &*start.state)).await?;
             if let Some(SkippedSpan { times, reason }) = &skipped {
                 self.shard.metrics.skipped_spans.get_or_create(&self.label).inc();
                 warn!(shard = %replica.shard, remote, from_ms = times.start.0, until_ms = times.end.0, reason, "stored samples skipped in remote write");
@@ -179,34 +201,45 @@ impl ReceiverSender {
     async fn send_next_slice(
         &self,
         round: &SendRound,
+        before: Option<&ControlState>,
     ) -> Result<(Option<TimestampMs>, Option<SkippedSpan>), SendingError> {
         let Some(rest) = find_extent(round, TimestampMs::MAX).await? else { return Ok((None, None)) };
         let shard = self.shard.replica.shard;
         let state = self.shard.feed.state();
-        let young_from_ms = self
+        let first_ms = self
             .age_max_ms()
             .map_or(TimestampMs::MIN, |age_ms| TimestampMs::now().saturating_sub(age_ms as i64));
-        let (first_ms, reason) = std::cmp::max(
-            (state.catalogue.retired_until_ms(shard), "retention has removed them"),
-            (young_from_ms, "they are older than sample_age_limit"),
-        );
+        let retired_until_ms = state.catalogue.retired_until_ms(shard);
         // The age limit moves on while an entry is committed, so skipping alone might never get ahead of it.
         let mut skipped = None;
         if rest.start < first_ms {
             let times = find_extent(round, first_ms.saturating_sub(1)).await?;
-            skipped = times.map(|times| SkippedSpan { times, reason: reason.to_owned() });
+            skipped = times.map(|times| SkippedSpan {
+                times,
+                reason: "they are older than sample_age_limit".to_owned(),
+            });
         }
         if rest.end < first_ms {
             return Ok((None, skipped));
         }
         let rest = TimeRange::new(rest.start.max(first_ms), rest.end);
         let slice = RoundSlice::first_of(rest, Arc::clone(&round.spans), state, self);
-        slice.send().await?;
+        slice.send(before).await?;
+        // What is left of those times was sent: late samples, for example, or all if the border comes from an import of downsampled data.
+        let mut expired = None;
+        if slice.range.start < retired_until_ms {
+            let times = find_extent(round, slice.range.end.min(retired_until_ms - 1)).await?;
+            expired = times
+                .map(|times| SkippedSpan { times, reason: "retention has removed their blocks".to_owned() });
+        }
         if self.failure.lock().take().is_some() {
             info!(%shard, remote = self.label.remote_name, "sending stored samples again");
         }
         let next_ms = (slice.range.end < rest.end).then(|| slice.range.end + 1);
-        Ok((next_ms, skipped.into_iter().chain(slice.refused.into_inner()).reduce(SkippedSpan::join)))
+        Ok((
+            next_ms,
+            skipped.into_iter().chain(expired).chain(slice.refused.into_inner()).reduce(SkippedSpan::join),
+        ))
     }
 }
 

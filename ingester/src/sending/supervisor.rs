@@ -19,9 +19,9 @@ use service::ServiceContext;
 use session::ClusterSession;
 use storage::MemoryPool;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
-use super::metrics::PositionLabel;
+use super::metrics::{PositionLabel, ReceiverLabel};
 use super::sender::ReceiverSender;
 use super::{ConfiguredReceivers, SendingMetrics, propose_change};
 use crate::IngesterError;
@@ -160,7 +160,14 @@ impl ShardSending {
             return;
         }
         match propose_change(&self.replica, remote, PositionChange::Remove).await {
-            Ok(()) => info!(%shard, remote, unsent_since_ms = progress.waiting_since_ms, "receiver removed"),
+            Ok(_) if progress.waiting_since_ms.is_some() => {
+                self.metrics
+                    .skipped_spans
+                    .get_or_create(&ReceiverLabel { remote_name: remote.clone() })
+                    .inc();
+                warn!(%shard, remote, unsent_since_ms = progress.waiting_since_ms, "receiver removed; its unsent samples are skipped");
+            }
+            Ok(_) => info!(%shard, remote, "receiver removed"),
             Err(error) => debug!(%shard, remote, %error, "cannot remove the receiver; retrying"),
         }
     }

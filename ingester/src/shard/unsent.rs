@@ -2,9 +2,9 @@
 //!
 //! One span for the whole shard would be smaller, but then one slow target would have all other series sent twice.
 
-use std::collections::HashMap;
 use std::io::{self, Read, Write};
 
+use hashbrown::HashMap;
 use head::StoredSample;
 use model::{TimeRange, TimestampMs};
 

@@ -31,15 +31,15 @@ impl Head {
         self.state.write().journal.take().unwrap_or_default()
     }
 
-    /// Returns the series whose hashes are wanted. CPU-bound: it looks at all series.
-    pub fn find_by_hash(&self, is_wanted: &dyn Fn(u64) -> bool) -> Vec<SeriesRef> {
+    /// Returns the series whose hashes are wanted, each with its hash. CPU-bound: it looks at all series.
+    pub fn find_by_hash(&self, is_wanted: &dyn Fn(u64) -> bool) -> Vec<(u64, SeriesRef)> {
         let slots = self.state.read().slots.len();
         let mut found = Vec::new();
         for first in (0..slots).step_by(COPY_SLICE_SERIES) {
             let state = self.state.read();
             for slot in (first..slots).take(COPY_SLICE_SERIES) {
-                if state.slots.get(slot).is_some_and(|series| is_wanted(series.hash)) {
-                    found.extend(state.slots.series_ref(slot));
+                if let Some(series) = state.slots.get(slot).filter(|series| is_wanted(series.hash)) {
+                    found.extend(state.slots.series_ref(slot).map(|series_ref| (series.hash, series_ref)));
                 }
             }
         }

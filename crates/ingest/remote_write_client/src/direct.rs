@@ -1,16 +1,20 @@
 //! A client without a queue, for receivers with `from_storage`: its caller has the samples on disk, and decides when to retry.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use config::{RemoteWrite, RemoteWriteMessage};
 use http_client::StreamDialer;
-use model::{LabelSet, MetricMetadata};
+use model::{LabelSet, MetricMetadata, SampleValue};
 use parking_lot::Mutex;
 use selection::ExternalLabels;
 use tracing::warn;
 
 use crate::send::{RemoteSender, SendResult};
-use crate::{RemoteItem, RemoteWriteError, encode, endpoint};
+use crate::{RemoteItem, RemoteValue, RemoteWriteError, encode, endpoint};
+
+/// How Prometheus refuses native histograms. Its status is 500, but no repeat can succeed, and it stores none of the request.
+const HISTOGRAMS_DISABLED: &str = "native histograms are disabled";
 
 /// Sends requests to one receiver.
 pub struct DirectClient {
@@ -69,10 +73,38 @@ impl DirectClient {
     }
 
     /// Sends samples once. Those of a series must be adjacent, and in order of time. Cancel-safe.
-    pub async fn send(&self, mut items: Vec<RemoteItem>) -> DeliveryOutcome {
+    pub async fn send(&self, items: &[RemoteItem]) -> DeliveryOutcome {
+        match self.send_request(items).await {
+            DeliveryOutcome::Failed { reason, .. }
+                if reason.contains(HISTOGRAMS_DISABLED) && !items.iter().all(is_float) =>
+            {
+                self.send_floats(items, reason).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Sends the rest of a request whose histograms were refused.
+    async fn send_floats(&self, items: &[RemoteItem], reason: String) -> DeliveryOutcome {
+        let floats: Vec<RemoteItem> = items.iter().filter(|item| is_float(item)).cloned().collect();
+        let histograms = (items.len() - floats.len()) as u64;
+        match self.send_request(&floats).await {
+            DeliveryOutcome::Stored => DeliveryOutcome::Refused { samples: histograms, reason },
+            DeliveryOutcome::Refused { samples, reason } => {
+                DeliveryOutcome::Refused { samples: samples + histograms, reason }
+            }
+            failed @ DeliveryOutcome::Failed { .. } => failed,
+        }
+    }
+
+    async fn send_request(&self, items: &[RemoteItem]) -> DeliveryOutcome {
         let message = *self.message.lock();
         let total = items.len() as u64;
-        let unsendable = encode::retain_sendable(message, &mut items) as u64;
+        let mut items = Cow::Borrowed(items);
+        if items.iter().any(|item| encode::has_custom_buckets(&item.what)) {
+            encode::retain_sendable(message, items.to_mut());
+        }
+        let unsendable = total - items.len() as u64;
         let (reason, written) =
             match self.sender.send(message, &encode::series_request(message, &items)).await {
                 SendResult::Stored(Some(written)) if written < total => {
@@ -100,4 +132,8 @@ impl DirectClient {
     pub async fn send_metadata(&self, metadata: &[MetricMetadata]) {
         self.sender.send_metadata(metadata).await;
     }
+}
+
+fn is_float(item: &RemoteItem) -> bool {
+    matches!(item.what, RemoteValue::Sample { value: SampleValue::Float(_), .. })
 }

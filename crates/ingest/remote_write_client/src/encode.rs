@@ -50,7 +50,7 @@ pub(super) fn retain_sendable(message: RemoteWriteMessage, items: &mut Vec<Remot
     before - items.len()
 }
 
-fn has_custom_buckets(what: &RemoteValue) -> bool {
+pub(super) fn has_custom_buckets(what: &RemoteValue) -> bool {
     matches!(what, RemoteValue::Sample { value: SampleValue::Histogram(histogram), .. } if histogram.uses_custom_buckets())
 }
 
@@ -125,9 +125,10 @@ fn first<'a>(groups: impl Iterator<Item = &'a [RemoteItem]>) -> Vec<u8> {
     let mut out = Vec::new();
     let mut series = Vec::new();
     let mut part = Vec::new();
+    let mut label = Vec::new();
     for group in groups {
         series.clear();
-        labels(&mut series, &group[0].labels);
+        labels(&mut series, &group[0].labels, &mut label);
         for item in group {
             part.clear();
             let number = match &item.what {
@@ -140,7 +141,7 @@ fn first<'a>(groups: impl Iterator<Item = &'a [RemoteItem]>) -> Vec<u8> {
                     4
                 }
                 RemoteValue::Exemplar(exemplar) => {
-                    labels(&mut part, &exemplar.labels);
+                    labels(&mut part, &exemplar.labels, &mut label);
                     double(&mut part, 2, exemplar.value);
                     varint(&mut part, 3, exemplar.time_ms.0 as u64);
                     3
@@ -158,13 +159,13 @@ fn sample(out: &mut Vec<u8>, time_ms: TimestampMs, value: f64) {
     varint(out, 2, time_ms.0 as u64);
 }
 
-fn labels(out: &mut Vec<u8>, labels: &LabelSet) {
-    let mut label = Vec::new();
+/// Writes the labels of 1.0. `buffer` only saves allocations.
+fn labels(out: &mut Vec<u8>, labels: &LabelSet, buffer: &mut Vec<u8>) {
     for (name, value) in labels.iter() {
-        label.clear();
-        bytes(&mut label, 1, name.as_bytes());
-        bytes(&mut label, 2, value.as_bytes());
-        bytes(out, 1, &label);
+        buffer.clear();
+        bytes(buffer, 1, name.as_bytes());
+        bytes(buffer, 2, value.as_bytes());
+        bytes(out, 1, buffer);
     }
 }
 
@@ -198,11 +199,14 @@ fn second(items: &[RemoteItem], families: &MetadataByFamily) -> Vec<u8> {
     // The format wants the empty text first.
     symbols.index_of("");
     let mut all = Vec::new();
+    let mut series = Vec::new();
+    let mut part = Vec::new();
     for group in groups(items) {
-        let mut series = Vec::new();
+        series.clear();
         bytes(&mut series, 1, &symbols.labels(&group[0].labels));
         for item in group {
-            let (number, part) = point(&item.what, &mut symbols);
+            part.clear();
+            let number = point(&mut part, &item.what, &mut symbols);
             bytes(&mut series, number, &part);
         }
         if let Some(family) = family_of(group[0].labels.metric_name(), families) {
@@ -219,25 +223,24 @@ fn second(items: &[RemoteItem], families: &MetadataByFamily) -> Vec<u8> {
     out
 }
 
-/// Returns the field number of a value in a 2.0 series, and its bytes.
-fn point<'a>(what: &'a RemoteValue, symbols: &mut RequestSymbols<'a>) -> (u64, Vec<u8>) {
-    let mut part = Vec::new();
+/// Writes a value of a 2.0 series, and returns its field number.
+fn point<'a>(out: &mut Vec<u8>, what: &'a RemoteValue, symbols: &mut RequestSymbols<'a>) -> u64 {
     match what {
         RemoteValue::Sample { time_ms, start_ms, value: SampleValue::Float(value) } => {
-            sample(&mut part, *time_ms, *value);
-            varint(&mut part, 3, start_ms.0 as u64);
-            (2, part)
+            sample(out, *time_ms, *value);
+            varint(out, 3, start_ms.0 as u64);
+            2
         }
         RemoteValue::Sample { time_ms, start_ms, value: SampleValue::Histogram(histogram) } => {
-            part = histogram_to_prometheus(time_ms.0, histogram).encode_to_vec();
-            varint(&mut part, 17, start_ms.0 as u64);
-            (3, part)
+            out.extend(histogram_to_prometheus(time_ms.0, histogram).encode_to_vec());
+            varint(out, 17, start_ms.0 as u64);
+            3
         }
         RemoteValue::Exemplar(Exemplar { labels, value, time_ms }) => {
-            bytes(&mut part, 1, &symbols.labels(labels));
-            double(&mut part, 2, *value);
-            varint(&mut part, 3, time_ms.0 as u64);
-            (4, part)
+            bytes(out, 1, &symbols.labels(labels));
+            double(out, 2, *value);
+            varint(out, 3, time_ms.0 as u64);
+            4
         }
     }
 }

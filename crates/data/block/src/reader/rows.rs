@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{IntervalAggregate, LabelSet, TimeRange};
+use model::{IntervalAggregate, TimeRange};
 
 use super::open_block::fetches;
 use super::{BlockReader, BlockSeries, by_row};
@@ -11,20 +11,21 @@ use crate::error::BlockError;
 use crate::layout::ColumnContent;
 
 impl BlockReader {
-    /// Returns the rows of the wanted series that reach into a range, ascending. CPU-bound: it looks at all series.
+    /// Returns the hashes and rows of the wanted series that reach into a range, by row. CPU-bound: it looks at all series.
     ///
     /// # Errors
     /// Kind `Corrupt` when the index is damaged.
     pub fn find_rows(
         &self,
         range: TimeRange,
-        is_wanted: &dyn Fn(&LabelSet) -> bool,
-    ) -> Result<Vec<u32>, BlockError> {
+        is_wanted: &dyn Fn(u64) -> bool,
+    ) -> Result<Vec<(u64, u32)>, BlockError> {
         let mut labels_of = self.block.row_labels();
         let mut rows = Vec::new();
         for row in self.block.rows_of_any(&[], &range)? {
-            if is_wanted(&labels_of(row)?) {
-                rows.push(row);
+            let hash = labels_of(row)?.stable_hash();
+            if is_wanted(hash) {
+                rows.push((hash, row));
             }
         }
         Ok(rows)
