@@ -40,6 +40,9 @@ impl RecentSamples for SampleTimesService {
         let work = move |head: &Head| head.sample_times(&selectors, filter);
         let found = HeadTask::for_all_samples(&read.head).run(work).await;
         let found = found.map_err(|error| refuse_read(ReaderClass::Dashboard, &error))?;
+        // Staleness markers depend on this response, so it gives way as late as a rule.
+        let sizes = found.iter().map(|series| series.labels.as_bytes().len() + series.times_ms.len());
+        let _reservation = self.0.reserve_response(ReaderClass::Rule, sizes)?;
         Ok(Response::new(TimesResponse { series: found.into_iter().map(times_to_wire).collect() }))
     }
 }

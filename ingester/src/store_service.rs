@@ -35,7 +35,7 @@ use proto::store::{
     MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse, Served, StringsResponse,
 };
 use selection::{ExternalLabels, FormReport, SelectOnlyStorage};
-use storage::{QueryMemory, ReaderClass};
+use storage::{MemoryReservation, QueryMemory, ReaderClass};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -87,6 +87,15 @@ impl StoreService {
     /// the querier's to apply.
     fn memory_for(&self, reader: ReaderClass) -> QueryMemory {
         self.engine.for_reader(reader).memory_up_to(u64::MAX)
+    }
+
+    /// Reserves the memory of a response that is one message, with entries of these sizes.
+    pub(crate) fn reserve_response(
+        &self,
+        reader: ReaderClass,
+        sizes: impl Iterator<Item = usize>,
+    ) -> Result<MemoryReservation, Status> {
+        lists::reserve_response(sizes, &self.memory_for(reader)).map_err(|error| refuse_read(reader, &error))
     }
 
     /// Admits a request for a list.
@@ -294,6 +303,8 @@ impl Store for StoreService {
         }
         cardinality.metrics.truncate(entries_max);
         cardinality.pairs.truncate(entries_max);
+        let sizes = cardinality.metrics.iter().chain(&cardinality.pairs).map(|count| count.name.len());
+        let _reservation = self.reserve_response(ReaderClass::Dashboard, sizes)?;
         let served = collect_served(&reads);
         Ok(Response::new(CardinalityResponse { served, ..cardinality_to_wire(cardinality) }))
     }
@@ -349,6 +360,7 @@ impl Store for StoreService {
             );
             return Err(status(ErrorKind::LimitExceeded, text));
         }
+        let _reservation = self.reserve_response(ReaderClass::Dashboard, std::iter::once(bytes))?;
         let served = collect_served(&reads);
         Ok(Response::new(ExemplarsResponse { served, ..exemplars_to_wire(&series) }))
     }

@@ -243,11 +243,14 @@ impl QuerierRole {
     }
 
     fn rulers(&self) -> RulersPort {
-        RulersPort { session: Arc::clone(&self.session) }
+        RulersPort { session: Arc::clone(&self.session), memory: Arc::clone(self.queries.engine().memory()) }
     }
 
     fn scrapers(&self) -> ScrapersPort {
-        ScrapersPort { session: Arc::clone(&self.session) }
+        ScrapersPort {
+            session: Arc::clone(&self.session),
+            memory: Arc::clone(self.queries.engine().memory()),
+        }
     }
 
     fn is_member(&self) -> bool {

@@ -47,6 +47,7 @@ async fn a_read_that_an_ingester_has_no_memory_for_is_refused_and_names_the_caus
         ("/api/v1/label/statement/values", [ALL, ("partial_response", "false")]),
         ("/api/v1/query", [("query", "count(wide)"), ("partial_response", "true")]),
         ("/federate", [ALL, ALL]),
+        ("/api/v1/status/tsdb", [("limit", "1000"), ("partial_response", "false")]),
     ] {
         // Had the querier gone on to the other replicas, it would say that the shard has no leader.
         until("the refusal of the first ingester", async || match api.ask(path, &parameters).await? {

@@ -171,7 +171,7 @@ fn merge_sorted<T: Clone + Ord, L: Deref<Target = [T]> + From<Vec<T>>>(
 }
 
 /// Reserves the memory of a response with entries of these sizes, if it fits into one message.
-fn reserve_response(
+pub(super) fn reserve_response(
     sizes: impl Iterator<Item = usize>,
     memory: &QueryMemory,
 ) -> Result<MemoryReservation, StorageError> {

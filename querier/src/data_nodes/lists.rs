@@ -3,9 +3,10 @@
 use model::LabelSet;
 use proto::connect::Channel;
 use proto::lists::{JoinedList, ListError};
+use proto::pack::PackableMessage;
 use proto::store::LabelsRequest;
 use proto::store::store_client::StoreClient;
-use storage::{MemoryReservation, QueryMemory, StorageError};
+use storage::{MemoryError, MemoryReservation, QueryMemory, StorageError};
 
 use super::select::in_time;
 use super::{CallError, ServedResponse};
@@ -121,4 +122,14 @@ async fn receive_frames(
 fn reserve_frame(frame: &JoinedList, memory: &mut MemoryReservation) -> Result<(), CallError> {
     let bytes = frame.decoded_bytes(ENTRY_OVERHEAD_BYTES) * LIST_COPIES;
     memory.grow(bytes as u64).map_err(|error| CallError::Local(error.into()))
+}
+
+/// Reserves the memory to convert a list that has arrived as one message. Afterwards it counts by the allocator's figure.
+pub(crate) fn reserve_for_message(
+    message: &impl PackableMessage,
+    memory: &QueryMemory,
+) -> Result<MemoryReservation, MemoryError> {
+    /// Decoded labels take about twice their encoded size, and the response is one more copy.
+    const COPIES: usize = 3;
+    memory.reserve((COPIES * message.encoded_len()) as u64)
 }

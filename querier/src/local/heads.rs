@@ -12,6 +12,7 @@ use selection::ExternalLabels;
 use storage::{LabelRequest, LabelResponse, StorageError};
 
 use super::view::ClusterView;
+use crate::data_nodes::lists::reserve_for_message;
 use crate::data_nodes::select::in_time;
 use crate::data_nodes::{CallError, PartResponses};
 
@@ -35,6 +36,7 @@ pub(crate) async fn exemplars(
         let request = ExemplarsRequest { scope: Some(scope), ..base.clone() };
         async move {
             let mut response = in_time(client.exemplars(request)).await?.into_inner();
+            let _reservation = reserve_for_message(&response, &view.engine.memory_up_to(u64::MAX))?;
             let served = std::mem::take(&mut response.served);
             let found = exemplars_from_wire(response).map_err(|error| {
                 let text = format!("a peer sent malformed labels: {error}");
@@ -72,6 +74,7 @@ pub(crate) async fn cardinality(
         let request = CardinalityRequest { scope: Some(scope), entries_max: requested };
         async move {
             let mut response = in_time(client.cardinality(request)).await?.into_inner();
+            let _reservation = reserve_for_message(&response, &view.engine.memory_up_to(u64::MAX))?;
             let served = std::mem::take(&mut response.served);
             Ok((cardinality_from_wire(response), served))
         }
@@ -95,6 +98,7 @@ pub(crate) async fn metadata(
         let request = MetadataRequest { scope: Some(scope), family: family.to_owned() };
         async move {
             let response = in_time(client.metadata(request)).await?.into_inner();
+            let _reservation = reserve_for_message(&response, &view.engine.memory_up_to(u64::MAX))?;
             Ok((response.metadata, response.served))
         }
     };

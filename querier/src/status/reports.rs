@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use cluster::ClusterMember;
 use proto::connect::AddressError;
+use proto::pack::PackableMessage;
+use storage::{MemoryError, MemoryReservation, QueryMemory};
 use tonic::{Response, Status};
+
+use crate::data_nodes::lists::reserve_for_message;
 
 /// How long a scraper or ruler may take to report its targets or rules.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,6 +26,8 @@ pub(super) enum ReportError {
     OverviewTimeout(Duration),
     #[error("{}", .0.message())]
     Status(#[from] Status),
+    #[error("the querier has no memory for its list: {0}")]
+    Memory(#[from] MemoryError),
 }
 
 /// Waits for the response of a scraper or ruler.
@@ -30,6 +36,16 @@ pub(super) async fn await_report<T>(
 ) -> Result<T, ReportError> {
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.map_err(|_| ReportError::Timeout)?;
     Ok(response?.into_inner())
+}
+
+/// Waits for a response that may be long, and drops it unless there is memory to pass it on.
+pub(super) async fn await_list<T: PackableMessage>(
+    call: impl Future<Output = Result<Response<T>, Status>>,
+    memory: QueryMemory,
+) -> Result<(T, MemoryReservation), ReportError> {
+    let list = await_report(call).await?;
+    let reservation = reserve_for_message(&list, &memory)?;
+    Ok((list, reservation))
 }
 
 /// Returns the warning that a member's part of a response is missing.

@@ -18,14 +18,15 @@ use proto::rules::{
     self as wire, AlertmanagersRequest, AlertmanagersResponse, GroupsRequest, GroupsResponse,
 };
 use session::ClusterSession;
-use storage::StorageError;
+use storage::{MemoryPool, MemoryReservation, StorageError};
 
-use super::reports::{ReportError, await_report, describe_missing};
+use super::reports::{ReportError, await_list, await_report, describe_missing};
 
 /// Asks the rulers.
 #[derive(Clone)]
 pub(crate) struct RulersPort {
     pub(crate) session: Arc<ClusterSession>,
+    pub(crate) memory: Arc<MemoryPool>,
 }
 
 impl RulersPort {
@@ -34,10 +35,14 @@ impl RulersPort {
         Ok(RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    async fn ask(&self, ruler: &ClusterMember, alerts: AlertList) -> Result<GroupsResponse, ReportError> {
+    async fn ask(
+        &self,
+        ruler: &ClusterMember,
+        alerts: AlertList,
+    ) -> Result<(GroupsResponse, MemoryReservation), ReportError> {
         let request =
             GroupsRequest { without_alerts: alerts == AlertList::LeftOut, alert_limit: alerts.limit() };
-        await_report(self.client(ruler)?.groups(request)).await
+        await_list(self.client(ruler)?.groups(request), self.memory.query(u64::MAX)).await
     }
 
     async fn ask_alertmanagers(&self, ruler: &ClusterMember) -> Result<AlertmanagersResponse, ReportError> {
@@ -56,7 +61,7 @@ impl RulersPort {
         let mut warnings = Vec::new();
         for (ruler, response) in rulers.into_iter().zip(responses) {
             match response {
-                Ok(response) => groups.extend(response.groups),
+                Ok((response, _reservation)) => groups.extend(response.groups),
                 Err(error) => warnings.push(describe_missing(ruler, &error)),
             }
         }

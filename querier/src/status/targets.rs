@@ -18,15 +18,16 @@ use proto::scrape::{
     self as wire, RelabelStepsRequest, TargetMetadataRequest, TargetsRequest, TargetsResponse,
 };
 use session::ClusterSession;
-use storage::StorageError;
+use storage::{MemoryPool, MemoryReservation, StorageError};
 use tonic::Code;
 
-use super::reports::{ReportError, await_report, describe_missing};
+use super::reports::{ReportError, await_list, await_report, describe_missing};
 
 /// Asks the scrapers.
 #[derive(Clone)]
 pub(crate) struct ScrapersPort {
     pub(crate) session: Arc<ClusterSession>,
+    pub(crate) memory: Arc<MemoryPool>,
 }
 
 impl ScrapersPort {
@@ -34,7 +35,7 @@ impl ScrapersPort {
         &self,
         scraper: &ClusterMember,
         filter: &TargetFilter,
-    ) -> Result<TargetsResponse, ReportError> {
+    ) -> Result<(TargetsResponse, MemoryReservation), ReportError> {
         let mut client = self.client(scraper)?;
         let request = TargetsRequest {
             scrape_pool: filter.scrape_pool.clone(),
@@ -43,7 +44,7 @@ impl ScrapersPort {
             dropped_limit: filter.dropped_max.map(|count| count as u64),
             reads_packed_labels: true,
         };
-        await_report(client.targets(request)).await
+        await_list(client.targets(request), self.memory.query(u64::MAX)).await
     }
 
     fn client(&self, scraper: &ClusterMember) -> Result<ScrapeClient<Channel>, ReportError> {
@@ -62,7 +63,7 @@ impl ScrapersPort {
         let mut rest = Targets::default();
         for (scraper, response) in scrapers.into_iter().zip(responses) {
             match response {
-                Ok(response) => {
+                Ok((response, _reservation)) => {
                     active.extend(response.active);
                     rest.dropped.extend(response.dropped.into_iter().filter_map(dropped));
                     rest.add_unlisted(response.unlisted_dropped);
@@ -119,13 +120,15 @@ impl TargetsSource for ScrapersPort {
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
         let ask = async |scraper: &ClusterMember| {
             let mut client = self.client(scraper)?;
-            await_report(client.metadata(request.clone())).await
+            await_list(client.metadata(request.clone()), self.memory.query(u64::MAX)).await
         };
         let responses = join_all(scrapers.iter().map(|scraper| ask(scraper))).await;
         let mut found = TargetsMetadata::default();
         for (scraper, response) in scrapers.into_iter().zip(responses) {
             match response {
-                Ok(response) => found.entries.extend(response.entries.into_iter().map(target_metadata)),
+                Ok((response, _reservation)) => {
+                    found.entries.extend(response.entries.into_iter().map(target_metadata));
+                }
                 Err(error) => found.warnings.push(describe_missing(scraper, &error)),
             }
         }
