@@ -25,6 +25,7 @@ WATCH_SECONDS = 0.05
 FIRST_PORT = 19000
 BUCKET_PORT = 19100
 HOOK_PORT = 19102
+GLOBAL_PORT = 19103
 ENVIRONMENT = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true"}
 
 
@@ -54,6 +55,8 @@ class Cluster:
         self.set_discovered([])
         self.discovery_interval = "2s"
         self.environment = dict(ENVIRONMENT)
+        # Whether the querier also serves the APIs that are off by default.
+        self.has_all_routes = False
         self.lock = threading.Lock()
         self.bucket = self.start_bucket()
         threading.Thread(target=self.watch, daemon=True).start()
@@ -89,6 +92,8 @@ class Cluster:
         }
         if name == "alertmanager":
             norn["alertmanager"] = {"config_file": "routing.yml"}
+        if name == "querier" and self.has_all_routes:
+            norn["global"] = {"listen_address": f"{self.host}:{GLOBAL_PORT}"}
         job = {"job_name": "leaky", "scrape_interval": "2s", "static_configs": [{"targets": [hook]}]}
         files = {"files": ["targets.json"], "refresh_interval": self.discovery_interval}
         discovered = {"job_name": "discovered", "scrape_interval": "1h", "file_sd_configs": [files]}
@@ -112,6 +117,13 @@ class Cluster:
     def start(self, name: str) -> None:
         self.configure(name)
         command = [*self.limit_command(name, self.limit_mib), str(self.norn), name.split("-")[0], f"--config.file={name}.yml"]
+        if name == "querier" and self.has_all_routes:
+            command += [
+                "--web.enable-admin-api",
+                "--web.enable-ruler-api",
+                "--web.enable-lifecycle",
+                "--enable-feature=query-cost",
+            ]
         with self.lock, (self.directory / f"{name}.log").open("a") as log:
             child = subprocess.Popen(command, cwd=self.directory, env=self.environment, stdout=log, stderr=log)
             self.running[name] = Process(child, self.limit_mib)
