@@ -3,17 +3,18 @@
 
 It prints the time to send a backlog, the lag with a healthy link, and the processor time of a sample. Both senders must first
 receive the samples, so a Norn without a receiver is measured too: the difference is the cost of sending.
+The lag lasts from an acknowledgement until the receiver has the sample, so the longest is what a switch to a standby can lose.
 """
 
 import argparse
 import statistics
 import time
-from functools import partial
+from functools import cache, partial
 
 from harness.command import parser_of, print_columns
 from harness.processes import Lab
 from harness.systems import NO_SCRAPES, System, single_server, standalone
-from harness.wire import one_sample_each
+from harness.wire import encode_labels, encode_sample, write_request
 
 SENDERS = ("norn", "vmagent", "norn-without-receiver")
 REQUEST_SERIES = 2000
@@ -33,11 +34,21 @@ def start_sender(lab: Lab, args: argparse.Namespace, name: str, url: str) -> Sys
     return single_server(system, address, command)
 
 
-def push(sender: System, series: int, seconds: float) -> None:
+@cache
+def encode_series(count: int) -> list[bytes]:
+    return [
+        encode_labels({"__name__": "sent", "pod": f"pod-{number // 100}", "path": f"/{number % 100}"}) for number in range(count)
+    ]
+
+
+def push(sender: System, series: int, seconds: float) -> float:
+    """Pushes a sample of each series, and returns the time of the first acknowledgement."""
+    sample = encode_sample(round(seconds * 1000), seconds % 1000)
+    acknowledged = []
     for first in range(0, series, REQUEST_SERIES):
-        numbers = range(first, min(first + REQUEST_SERIES, series))
-        labels = ({"__name__": "sent", "pod": f"pod-{number // 100}", "path": f"/{number % 100}"} for number in numbers)
-        sender.write(one_sample_each(labels, seconds, seconds % 1000))
+        sender.write(write_request(labels + sample for labels in encode_series(series)[first : first + REQUEST_SERIES]))
+        acknowledged.append(time.time())
+    return acknowledged[0]
 
 
 def has_samples(hub: System, count: int) -> bool:
@@ -63,15 +74,14 @@ def measure(lab: Lab, args: argparse.Namespace, name: str) -> dict[str, object]:
 
     lags = []
     for step in range(steps + 1, steps + args.rounds + 1):
-        push(sender, args.series, time.time())
-        acknowledged = time.time()
+        acknowledged = push(sender, args.series, time.time())
         hub.wait("new samples", partial(has_samples, hub, step * sent_series))
         lags.append(time.time() - acknowledged)
         time.sleep(max(0, LIVE_INTERVAL_SECONDS - lags[-1]))
     figures: dict[str, object] = {
         "seconds to send the backlog": backlog_seconds if sent_series else "",
         "median lag, s": statistics.median(lags) if sent_series else "",
-        "longest lag, s": max(lags) if sent_series else "",
+        "longest lag, which a standby can lose, s": max(lags) if sent_series else "",
         "µs a sample of the backlog": (cpu_between - cpu_before) * 1e6 / (steps * args.series),
         "µs a live sample": (sender.cpu() - cpu_between) * 1e6 / (args.rounds * args.series),
     }
