@@ -1,6 +1,6 @@
 //! Watches the disk of this node and its links to the other ingesters.
 //!
-//! About once a second it probes the nodes with which it shares a group. From the results it decides which nodes should lead
+//! Once a second it probes the nodes with which it shares a group. From the results it decides which nodes should lead
 //! (`records`), and tells the operator which part is slow or unreachable (`problems`).
 
 mod problems;
@@ -30,9 +30,7 @@ pub(crate) use records::Fitness;
 use records::FitnessRecords;
 
 /// The time from one round of probes to the next. It includes the round, or a far node would be noticed that much later.
-///
-/// It is three times [`consensus::HostConfig::heartbeat`], so that a peer wakes once for a probe and the heartbeats beside it.
-const PROBE_INTERVAL: Duration = Duration::from_millis(1050);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A sync or a round trip is slow from this time on. Cloud disks and links between zones take a few milliseconds.
 const SLOW: Duration = Duration::from_millis(150);
 
