@@ -102,7 +102,8 @@ const MISTAKES: [(&str, &str, &str, &str); 24] = [
 ];
 
 /// The mistakes in flags and in what is pushed, and the effects that others must have.
-const FURTHER_FINDINGS: [(&str, &str); 10] = [
+const FURTHER_FINDINGS: [(&str, &str); 11] = [
+    ("setting_differs", "only OLD has promql-experimental-functions"),
     ("history_differs", "the sum of price"),
     ("history_differs", "staging"),
     ("history_hole", "series of stock"),
@@ -161,7 +162,9 @@ async fn start_norn(dir: &Path, setup: Setup, peers: [&str; 3]) -> NornProcess {
     fs::write(dir.join("norn.yml"), config).expect("a file");
     let retention =
         format!("--storage.tsdb.retention.time={}", if setup == Setup::Right { "50y" } else { "2d" });
-    NornProcess::standalone(dir, free_ports(1), &["--config.file=norn.yml", &retention]).await
+    let mut flags = vec!["--config.file=norn.yml", &retention];
+    flags.extend((setup == Setup::Right).then_some("--enable-feature=promql-experimental-functions"));
+    NornProcess::standalone(dir, free_ports(1), &flags).await
 }
 
 async fn compare(dir: &Path, old: &str, new: &str, output: &str) -> (Option<i32>, String) {
