@@ -326,6 +326,7 @@ def move_from_prometheus() -> None:
     # Each check has compared something, the alert fires in both, and only FewOrders has no answer.
     all_same = r"targets +1 .*rules +4 .*metrics +[1-9].*alerts +1 .*history +1 .*answers +4 +0 +1.*No difference"
     run(compare, all_same)
+    run(backfill)
     (final,) = commands(page, "5. Switch Prometheus off")
     run(f"{final}; test $? = 1", "Alertmanager .*NEW does not send there.*remote write to")
     switch_over(prometheus, reload, alerts)

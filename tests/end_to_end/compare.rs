@@ -63,7 +63,7 @@ const MISTAKES: [(&str, &str, &str, &str); 24] = [
     ("name: more", "name: more\n    interval: 2s", "rule_interval_differs", "every 2s in NEW"),
     (
         "- {alert: Never",
-        "- {alert: Never, expr: other}\n      - {alert: Never",
+        "- {alert: Never, expr: other or vector(1)}\n      - {alert: Never",
         "rule_doubled",
         "also has other",
     ),
@@ -263,7 +263,7 @@ async fn a_right_move_passes_and_each_mistake_is_found() {
 fn configure_switch(home: &Path, old: &str, number: u8) -> String {
     fs::create_dir(home).expect("a directory");
     let config = format!(
-        "global: {{scrape_interval: 1s}}\nrule_files: [rules.yml]\nscrape_config_files: [jobs.yml]\n\
+        "global: {{scrape_interval: 1s, external_labels: {{replica: a}}}}\nrule_files: [rules.yml]\nscrape_config_files: [jobs.yml]\n\
          remote_write: [{{url: 'http://{old}/missing', headers: {{X-Scope-OrgID: t{number}}}}}]\n"
     );
     let rules =
@@ -284,9 +284,12 @@ async fn the_final_comparison_finds_what_would_end_with_the_old_server() {
     let port = free_ports(2);
     let address = format!("127.0.0.1:{port}");
     let before = configure_switch(&dir.join("old"), &address, 5)
+        .replace("headers:", "write_relabel_configs: [{action: labeldrop, regex: replica}], headers:")
         + "alerting: {alertmanagers: [{static_configs: [{targets: ['127.0.0.1:1']}]}]}";
     fs::write(dir.join("old/before.yml"), before).expect("a file");
-    configure_switch(&dir.join("new"), &address, 6);
+    let edited =
+        configure_switch(&dir.join("new"), &address, 6) + "remote_read: [{url: 'http://127.0.0.1:1'}]";
+    fs::write(dir.join("new/edited.yml"), edited).expect("a file");
     let old = NornProcess::standalone(&dir.join("old"), port, &["--config.file=norn.yml"]).await;
     let new = NornProcess::standalone(
         &dir.join("new"),
@@ -301,7 +304,7 @@ async fn the_final_comparison_finds_what_would_end_with_the_old_server() {
     let flags = [
         "--final",
         "--old.config.file=old/before.yml",
-        "--new.config.file=new/norn.yml",
+        "--new.config.file=new/edited.yml",
         "--skip=metrics,answers",
         "--output=json",
     ];
@@ -309,6 +312,8 @@ async fn the_final_comparison_finds_what_would_end_with_the_old_server() {
         ("outputs_differ", "Alertmanager 127.0.0.1:1/api/v2/alerts"),
         ("outputs_differ", "the header x-scope-orgid differs"),
         ("delivery_fails", "/missing"),
+        ("outputs_differ", "labeldrop"),
+        ("config_not_applied", "its file has 1, but it has loaded 0"),
         ("sent_twice", "/missing"),
         ("needs_old", "NEW scrapes OLD"),
         ("needs_old", "remote_write"),

@@ -145,6 +145,10 @@ fn report_results(
     report: &mut ComparisonReport,
 ) {
     let metrics: Vec<&str> = query.metrics.iter().map(String::as_str).collect();
+    if let Some(metric) = metrics.iter().find(|metric| report.ending_metrics.contains(**metric)) {
+        let reason = format!("it reads {metric}, which ends with OLD: replace it after the move");
+        return report.add_not_compared(Answers, &query.subject, &reason);
+    }
     let reads_recorded = metrics.iter().any(|metric| report.recorded_metrics.contains(*metric));
     let own = if reads_recorded { Cause::RecordedDiffers } else { Cause::AnswersDiffer };
     // One line for each cause: a query may have thousands of series.

@@ -196,7 +196,8 @@ async fn check_other_metrics(
         check_values(comparison, &names, start_ms, report).await;
         if !missing.is_empty() {
             let detail = format!("NEW lacks half or more of the series of {}", list_names(missing.keys()));
-            report.add_difference(History, Cause::HistoryHole, &time(start_ms), detail);
+            let subject = format!("{} to {}", time(start_ms), time(end_ms));
+            report.add_difference(History, Cause::HistoryHole, &subject, detail);
         }
     }
 }

@@ -99,7 +99,7 @@ fn find_changes<'a>(jobs: Sides<&'a Value>, configs: Sides<&Value>) -> Vec<(&'a 
             );
         changes.push((place.trim_start_matches('/'), describe_change(values, default)));
     }
-    let compare_rules = |key: &'a str| (key, describe_relabeling_change(jobs.map(|job| &job[key])));
+    let compare_rules = |key: &'a str| (key, describe_relabeling_change(jobs.map(|job| &job[key]), &[]));
     changes.push(compare_rules("metric_relabel_configs"));
     let Sides { old, new } = jobs.map(list_discoveries);
     if new.is_subset(&old) {

@@ -159,6 +159,9 @@ fn compare_series(
             MismatchKind::Added => report.cause_of_addition(Cause::SeriesAdded, &job, &[&metric]),
             MismatchKind::Relabeled => report.cause_of_change(Cause::LabelsDiffer, &job, &[&metric]),
         };
+        if cause == Cause::EndsWithOld && counts.get(&metric).is_some_and(|count| count.new == 0) {
+            report.ending_metrics.insert(metric.clone());
+        }
         // The check of targets has named an added job. Its hundreds of metrics would hide other additions.
         if cause != Cause::OnlyInNew || report.blamed_jobs.get(&job) != Some(&Cause::OnlyInNew) {
             report.add_difference(Metrics, cause, &metric, detail);

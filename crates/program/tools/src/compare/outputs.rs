@@ -11,6 +11,7 @@ use super::report::{Cause, ComparisonReport};
 use super::servers::Sides;
 use super::yaml::{describe_change, describe_relabeling_change, list, to_text};
 use crate::cli::CompareCheck::Outputs;
+use crate::import::USUAL_REPLICA_LABELS;
 
 /// The places in a client's settings that a server may need to accept it. No API shows the secrets themselves.
 const CREDENTIALS: [&[&str]; 6] = [
@@ -35,7 +36,7 @@ pub(super) async fn compare(comparison: &Comparison<'_>, report: &mut Comparison
     }
     let alerting = configs.map(|config| &config["alerting"]);
     if [alerting.old, alerting.new].iter().all(|section| list(&section["alertmanagers"]).next().is_some()) {
-        compare_relabeling("alert_relabel_configs", alerting, report);
+        compare_relabeling("alert_relabel_configs", alerting, comparison, report);
         compare_credentials(
             "Alertmanagers",
             &alerting.map(|section| list(&section["alertmanagers"]).collect()),
@@ -95,7 +96,7 @@ fn report_missing(
             return report.add_not_compared(
                 Outputs,
                 subject,
-                "NEW does not send there yet: compare with --final after the switch",
+                "NEW does not send there yet, which only --final counts",
             );
         }
     };
@@ -135,7 +136,7 @@ fn compare_receiver(
     comparison: &Comparison<'_>,
     report: &mut ComparisonReport,
 ) {
-    compare_relabeling("write_relabel_configs", clients, report);
+    compare_relabeling("write_relabel_configs", clients, comparison, report);
     compare_credentials(subject, &clients.map(|client| vec![client]), report);
     for key in ["send_exemplars", "send_native_histograms"].into_iter().filter(|key| clients.old[key] == true)
     {
@@ -251,8 +252,19 @@ fn list_static_alertmanagers(section: &Value) -> impl Iterator<Item = String> {
         .map(move |host| format!("{host}{path}"))
 }
 
-fn compare_relabeling(key: &str, sections: Sides<&Value>, report: &mut ComparisonReport) {
-    match describe_relabeling_change(sections.map(|section| &section[key])) {
+fn compare_relabeling(
+    key: &str,
+    sections: Sides<&Value>,
+    comparison: &Comparison<'_>,
+    report: &mut ComparisonReport,
+) {
+    let Sides { old, new } = &comparison.servers.settings;
+    // A server without the label of a replica needs no rule that drops it.
+    let mut one_sided = USUAL_REPLICA_LABELS.to_vec();
+    one_sided.retain(|name| {
+        [old, new].iter().flat_map(|side| &side.external_labels).any(|labels| !labels.contains_key(*name))
+    });
+    match describe_relabeling_change(sections.map(|section| &section[key]), &one_sided) {
         Some(detail) => report.add_difference(Outputs, Cause::OutputsDiffer, key, detail),
         None => report.add_same(Outputs, 1),
     }

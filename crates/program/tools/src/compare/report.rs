@@ -166,6 +166,8 @@ pub(super) struct ComparisonReport {
     pub(super) files: BTreeMap<String, FileTally>,
     /// The names of the old server's recording rules.
     pub(super) recorded_metrics: BTreeSet<String>,
+    /// The metrics that only the old server exports about itself.
+    pub(super) ending_metrics: BTreeSet<String>,
     /// The jobs of which both servers scrape a target.
     pub(super) shared_jobs: BTreeSet<String>,
     /// The causes of differences that later checks will meet again, by the name of the job.

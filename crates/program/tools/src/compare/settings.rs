@@ -87,7 +87,7 @@ pub(super) fn compare(comparison: &Comparison<'_>, report: &mut ComparisonReport
         (Some(old), Some(new)) => compare_labels(old, new, &comparison.flags.ignored_labels, report),
         _ => report.add_not_compared(Settings, "external labels", NOT_SHOWN),
     }
-    report_unapplied(new, report);
+    report_unapplied(new, comparison.configs().new, report);
     if !old.file.is_null() && !new.file.is_null() {
         compare_push_settings(Sides { old: &old.file, new: &new.file }, report);
     }
@@ -111,7 +111,15 @@ pub(super) fn compare(comparison: &Comparison<'_>, report: &mut ComparisonReport
 }
 
 /// Reports where the new server does not run as its file says, so that a restart would change or stop it.
-fn report_unapplied(new: &ServerSettings, report: &mut ComparisonReport) {
+fn report_unapplied(new: &ServerSettings, file: &Value, report: &mut ComparisonReport) {
+    for place in ["/alerting/alertmanagers", "/remote_read", "/remote_write", "/rule_files"] {
+        let [written, loaded] =
+            [file, &new.file].map(|config| config.pointer(place).map_or(0, |items| list(items).count()));
+        if written != loaded && !new.file.is_null() {
+            let detail = format!("its file has {written}, but it has loaded {loaded}");
+            report.add_difference(Settings, Cause::ConfigNotApplied, place.trim_start_matches('/'), detail);
+        }
+    }
     if new.is_reload_rejected {
         report.add_difference(
             Settings,

@@ -4,7 +4,6 @@ use model::time::parse_duration_ms;
 use serde_json::{Value, json};
 
 use super::servers::Sides;
-use crate::import::USUAL_REPLICA_LABELS;
 
 /// Returns the items of a list, which may be absent.
 pub(super) fn list(value: &Value) -> impl Iterator<Item = &Value> {
@@ -35,16 +34,16 @@ pub(super) fn describe_change(values: Sides<&Value>, default: &str) -> Option<St
     (!is_same).then(|| format!("{old} in OLD, {new} in NEW"))
 }
 
-/// Describes the first relabeling rule in which two lists differ.
-pub(super) fn describe_relabeling_change(rules: Sides<&Value>) -> Option<String> {
-    let Sides { old, new } = rules.map(normalize_rules);
+/// Describes the first relabeling rule in which two lists differ. Rules that only drop one of `ignored_labels` do not count.
+pub(super) fn describe_relabeling_change(rules: Sides<&Value>, ignored_labels: &[&str]) -> Option<String> {
+    let Sides { old, new } = rules.map(|rules| normalize_rules(rules, ignored_labels));
     let position = (0..old.len().max(new.len())).find(|at| old.get(*at) != new.get(*at))?;
     let [old, new] = [old, new].map(|rules| rules.get(position).map_or("none".to_owned(), Value::to_string));
     Some(format!("OLD has {old} where NEW has {new}"))
 }
 
-/// Takes out the defaults, which only some servers print, and the rules that drop the label of a replica.
-fn normalize_rules(rules: &Value) -> Vec<Value> {
+/// Takes out the defaults, which only some servers print, and the rules that drop an ignored label.
+fn normalize_rules(rules: &Value, ignored_labels: &[&str]) -> Vec<Value> {
     let defaults = json!({
         "action": "replace", "modulus": "0", "regex": "(.*)", "replacement": "$1", "separator": ";", "source_labels": [],
     });
@@ -58,11 +57,11 @@ fn normalize_rules(rules: &Value) -> Vec<Value> {
         // Prometheus does not print an empty text.
         (value != defaults[key] && value != "").then(|| (key.clone(), value))
     };
-    let drops_replica = |rule: &Value| {
-        rule["action"] == "labeldrop" && USUAL_REPLICA_LABELS.iter().any(|name| rule["regex"] == *name)
+    let is_ignored = |rule: &Value| {
+        rule["action"] == "labeldrop" && ignored_labels.iter().any(|name| rule["regex"] == *name)
     };
     list(rules)
         .map(|rule| rule.as_object().into_iter().flatten().filter_map(normalize).collect())
-        .filter(|rule| !drops_replica(rule))
+        .filter(|rule| !is_ignored(rule))
         .collect()
 }
