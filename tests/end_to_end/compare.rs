@@ -102,8 +102,7 @@ const MISTAKES: [(&str, &str, &str, &str); 24] = [
 ];
 
 /// The mistakes in flags and in what is pushed, and the effects that others must have.
-const FURTHER_FINDINGS: [(&str, &str); 11] = [
-    ("setting_differs", "only OLD has promql-experimental-functions"),
+const FURTHER_FINDINGS: [(&str, &str); 10] = [
     ("history_differs", "the sum of price"),
     ("history_differs", "staging"),
     ("history_hole", "series of stock"),
@@ -162,9 +161,7 @@ async fn start_norn(dir: &Path, setup: Setup, peers: [&str; 3]) -> NornProcess {
     fs::write(dir.join("norn.yml"), config).expect("a file");
     let retention =
         format!("--storage.tsdb.retention.time={}", if setup == Setup::Right { "50y" } else { "2d" });
-    let mut flags = vec!["--config.file=norn.yml", &retention];
-    flags.extend((setup == Setup::Right).then_some("--enable-feature=promql-experimental-functions"));
-    NornProcess::standalone(dir, free_ports(1), &flags).await
+    NornProcess::standalone(dir, free_ports(1), &["--config.file=norn.yml", &retention]).await
 }
 
 async fn compare(dir: &Path, old: &str, new: &str, output: &str) -> (Option<i32>, String) {
@@ -239,7 +236,10 @@ async fn a_right_move_passes_and_each_mistake_is_found() {
     .await;
     let left_out: Vec<&Value> =
         report["not_compared"].as_array().into_iter().flatten().map(|line| &line["subject"]).collect();
-    assert_eq!(left_out, ["Shop / Lost", "rule Never", "scalar(up)"]);
+    assert_eq!(
+        left_out,
+        ["other queries that need --enable-feature", "Shop / Lost", "rule Never", "scalar(up)"]
+    );
     assert_eq!(report["files"]["queries.txt"], json!({"queries": 4, "compared": 3}));
 
     let findings = MISTAKES.map(|(_, _, cause, words)| (cause, words));

@@ -29,19 +29,18 @@ const RULER_FLAGS: [(&str, Allowed); 4] = [
     ("rules.alert.resend-delay", Allowed::Equal),
 ];
 /// The options of `--enable-feature` that are off by default in Norn too. A larger set does no harm.
-const FEATURES: [&str; 5] = [
-    "auto-reload-config",
-    "promql-binop-fill-modifiers",
-    "promql-delayed-name-removal",
-    "promql-experimental-functions",
-    "use-start-timestamps",
-];
+const FEATURES: [&str; 3] = ["auto-reload-config", "promql-delayed-name-removal", "use-start-timestamps"];
+/// Options that only allow more syntax. A rule or query that needs one fails in its own check.
+const SYNTAX_FEATURES: [&str; 2] = ["promql-binop-fill-modifiers", "promql-experimental-functions"];
 
 pub(super) fn compare(comparison: &Comparison<'_>, report: &mut ComparisonReport) {
     let Sides { old, new } = &comparison.servers.settings;
     let flags = Sides { old: &old.flags, new: &new.flags };
     let mut changes = find_changes(flags, &QUERIER_FLAGS);
-    changes.extend(find_missing_features(flags));
+    changes.extend(describe_missing_features(flags, &FEATURES).map(|detail| ("enable-feature", detail)));
+    if let Some(detail) = describe_missing_features(flags, &SYNTAX_FEATURES) {
+        report.add_not_compared(Settings, "other queries that need --enable-feature", &detail);
+    }
     if old.is_one_process && new.is_one_process {
         changes.extend(find_changes(flags, &RULER_FLAGS));
         // The servers have different addresses, so only a missing one is wrong.
@@ -82,14 +81,14 @@ fn find_changes(flags: Sides<&Value>, compared: &[(&'static str, Allowed)]) -> V
     compared.iter().filter_map(find_change).collect()
 }
 
-fn find_missing_features(flags: Sides<&Value>) -> Option<(&'static str, String)> {
+fn describe_missing_features(flags: Sides<&Value>, features: &[&str]) -> Option<String> {
     let (old, new) = (flags.old["enable-feature"].as_str()?, flags.new["enable-feature"].as_str()?);
     // In Norn the interval alone turns reloads on.
     let reloads = flags.new["config.auto-reload-interval"] != "0s";
     let is_in_new = |name: &str| new.contains(name) || (name == "auto-reload-config" && reloads);
     let missing: Vec<&str> =
-        FEATURES.into_iter().filter(|name| old.contains(name) && !is_in_new(name)).collect();
-    (!missing.is_empty()).then(|| ("enable-feature", format!("only OLD has {}", missing.join(", "))))
+        features.iter().copied().filter(|name| old.contains(name) && !is_in_new(name)).collect();
+    (!missing.is_empty()).then(|| format!("only OLD has {}", missing.join(", ")))
 }
 
 #[cfg(test)]
@@ -115,12 +114,10 @@ mod tests {
 
     #[test]
     fn only_features_that_need_the_flag_are_missed() {
-        let old = &json!({"enable-feature": "exemplar-storage,promql-experimental-functions"});
-        let missing = find_missing_features(Sides { old, new: &json!({"enable-feature": ""}) });
-        assert_eq!(
-            missing,
-            Some(("enable-feature", "only OLD has promql-experimental-functions".to_owned()))
-        );
-        assert_eq!(find_missing_features(Sides { old, new: old }), None);
+        let old = &json!({"enable-feature": "exemplar-storage,use-start-timestamps"});
+        let missing =
+            describe_missing_features(Sides { old, new: &json!({"enable-feature": ""}) }, &FEATURES);
+        assert_eq!(missing.as_deref(), Some("only OLD has use-start-timestamps"));
+        assert_eq!(describe_missing_features(Sides { old, new: old }, &FEATURES), None);
     }
 }
