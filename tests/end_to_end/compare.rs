@@ -238,7 +238,7 @@ async fn a_right_move_passes_and_each_mistake_is_found() {
         report["not_compared"].as_array().into_iter().flatten().map(|line| &line["subject"]).collect();
     assert_eq!(
         left_out,
-        ["other queries that need --enable-feature", "Shop / Lost", "rule Never", "scalar(up)"]
+        ["Shop / Lost", "other queries that need --enable-feature", "rule Never", "scalar(up)"]
     );
     assert_eq!(report["files"]["queries.txt"], json!({"queries": 4, "compared": 3}));
 
