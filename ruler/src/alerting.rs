@@ -34,6 +34,7 @@ use self::namesakes::{KnownLinks, make_id, match_ids};
 pub(crate) use self::takeover::{StoredRule, load_in_parts};
 use crate::expand::{TemplateExpander, generator_url, view_parameters};
 use crate::gaps::DataGaps;
+use crate::group::memory::TextMemory;
 use crate::load::LoadedGroup;
 use crate::metrics::AlertMetrics;
 use crate::notices::{GroupNotices, HeldNotices, SharedMemory};
@@ -239,6 +240,7 @@ impl GroupAlerts {
         slot_ms: TimestampMs,
         rule_result: Result<Vec<QuerySample>, RulerError>,
         queriers: &LiveQueriers,
+        text_memory: &Arc<TextMemory>,
     ) -> Result<AlertEvaluation, RulerError> {
         let id = self.rule_ids[&index];
         let memory = Arc::clone(self.held.memories.entry(id).or_default());
@@ -256,6 +258,7 @@ impl GroupAlerts {
             external_url: self.external_url(),
             slot_ms,
             metrics: self.metrics.templates.clone(),
+            memory: Some(Arc::clone(text_memory)),
         };
         let found = expander.expand(result, queriers).await?;
         // A rule that is new in this group may have come from another one.

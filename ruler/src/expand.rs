@@ -18,6 +18,7 @@ use templates::{AlertData, AlertTemplate, ExpandOutcome, QueryResults, TemplateE
 use tracing::warn;
 
 use crate::RulerError;
+use crate::group::memory::TextMemory;
 use crate::metrics::TemplateMetrics;
 use crate::query::{QuerySample, RuleQueries};
 
@@ -41,6 +42,8 @@ pub(crate) struct TemplateExpander {
     pub(crate) external_url: String,
     pub(crate) slot_ms: TimestampMs,
     pub(crate) metrics: TemplateMetrics,
+    /// `None` in unit tests of rules, which have no memory limit.
+    pub(crate) memory: Option<Arc<TextMemory>>,
 }
 
 /// Templates by label or annotation, or their parse errors.
@@ -73,7 +76,7 @@ impl TemplateExpander {
     /// Creates an alert from each series of a result.
     ///
     /// # Errors
-    /// [`RulerError::Worker`] when an expansion panicked. A template that fails expands to its error message.
+    /// [`RulerError::Memory`], or [`RulerError::Worker`] when an expansion panicked. A template that fails expands to its error message.
     pub(crate) async fn expand<Q: RuleQueries>(
         self,
         samples: Vec<QuerySample>,
@@ -99,7 +102,7 @@ impl TemplateExpander {
             round.is_last = number == ROUNDS_MAX;
             let expander = Arc::clone(&this);
             let work = service::blocking(move || expander.run_round(round));
-            round = work.await.map_err(|_| RulerError::Worker("expanding templates"))?;
+            round = work.await.map_err(|_| RulerError::Worker("expanding templates"))??;
             if round.requested.is_empty() {
                 break;
             }
@@ -130,7 +133,7 @@ impl TemplateExpander {
     }
 
     /// Expands the remaining templates whose queries are answered. Slow for many alerts.
-    fn run_round(&self, mut round: ExpansionRound) -> ExpansionRound {
+    fn run_round(&self, mut round: ExpansionRound) -> Result<ExpansionRound, RulerError> {
         let templates = RuleTemplates {
             labels: self.parse(&self.rule.labels),
             annotations: self.parse(&self.rule.annotations),
@@ -140,13 +143,20 @@ impl TemplateExpander {
                 continue;
             }
             match self.create_alert(&templates, sample, &round) {
-                Ok(alert) => round.alerts[index] = Some(alert),
+                Ok(alert) => {
+                    if let Some(memory) = &self.memory {
+                        memory
+                            .reserve(index, sample, &alert)
+                            .map_err(|source| RulerError::Memory { series: round.samples.len(), source })?;
+                    }
+                    round.alerts[index] = Some(alert);
+                }
                 Err(NeedsQuery(query)) => {
                     round.requested.insert(query);
                 }
             }
         }
-        round
+        Ok(round)
     }
 
     fn parse<'a>(&self, texts: &'a BTreeMap<String, String>) -> ParsedTemplates<'a> {

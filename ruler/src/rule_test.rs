@@ -180,6 +180,7 @@ impl RuleProgress {
             RuleConfig::Alerting(rule) => rule,
         };
         let expander = TemplateExpander {
+            memory: None,
             rule: rule.clone(),
             external_labels: ExternalLabels::new(&options.external_labels),
             external_url: options.external_url.clone(),

@@ -3,8 +3,11 @@
 //! What a rule remembers between evaluations counts by the allocator's figure. A rule that grows reserves its new state as well, so it is
 //! refused while there is still room to evaluate the rules that have not grown.
 
+use alerts::FoundAlert;
 use config::rules::RuleConfig;
 use model::SampleValue;
+use parking_lot::Mutex;
+use storage::{MemoryError, MemoryReservation};
 
 use crate::query::QuerySample;
 
@@ -25,6 +28,34 @@ const ALERTING_STATE: SeriesCost = SeriesCost { bytes: 800, copies: 3 };
 /// `ALERTS` and `ALERTS_FOR_STATE`.
 const SERIES_PER_ALERT: usize = 2;
 
+/// The memory for the labels and annotations that a rule's templates add to its alerts.
+pub(crate) struct TextMemory {
+    reservation: Mutex<MemoryReservation>,
+    known_alerts: usize,
+}
+
+impl TextMemory {
+    pub(crate) fn new(reservation: MemoryReservation, written_series: usize) -> Self {
+        Self { reservation: Mutex::new(reservation), known_alerts: written_series / SERIES_PER_ALERT }
+    }
+
+    /// Reserves the further copies of the alert that was just made from the sample at a position of the result.
+    pub(crate) fn reserve(
+        &self,
+        position: usize,
+        sample: &QuerySample,
+        alert: &FoundAlert,
+    ) -> Result<(), MemoryError> {
+        let label_bytes = alert.labels.as_bytes().len().saturating_sub(sample.labels.as_bytes().len());
+        let annotation_bytes: usize =
+            alert.annotations.iter().map(|(name, text)| name.len() + text.len()).sum();
+        let state_copies = if position < self.known_alerts { 0 } else { ALERTING_STATE.copies };
+        // The first copy exists, so the allocator's figure has it.
+        let copies = ALERTING_WORK.copies - 1 + state_copies;
+        self.reservation.lock().grow((copies * (label_bytes + annotation_bytes)) as u64)
+    }
+}
+
 /// Returns the bytes to reserve for a result, of a rule that has written `written_series` before and keeps at most `alerts_max` alerts.
 pub(crate) fn estimate_bytes(
     rule: &RuleConfig,
@@ -41,16 +72,14 @@ pub(crate) fn estimate_bytes(
             written_series,
             rule.labels.iter().map(text_bytes).sum(),
         ),
-        RuleConfig::Alerting(rule) => {
-            let added_bytes = rule.labels.iter().chain(&rule.annotations).map(text_bytes).sum();
-            (
-                ALERTING_WORK,
-                ALERTING_STATE,
-                result.len().min(alerts_max),
-                written_series / SERIES_PER_ALERT,
-                added_bytes,
-            )
-        }
+        // The length of a template says nothing about that of its result, which `TextMemory` reserves.
+        RuleConfig::Alerting(_) => (
+            ALERTING_WORK,
+            ALERTING_STATE,
+            result.len().min(alerts_max),
+            written_series / SERIES_PER_ALERT,
+            0,
+        ),
     };
     let mean_bytes = result.iter().map(size_bytes).sum::<usize>() / result.len().max(1) + added_bytes;
     let cost = |cost: SeriesCost| cost.bytes + cost.copies * mean_bytes;

@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
 use super::GroupEvaluator;
-use super::memory::estimate_bytes;
+use super::memory::{TextMemory, estimate_bytes};
 use crate::RulerError;
 use crate::load::LoadedGroup;
 use crate::query::{LiveQueriers, QuerySample};
@@ -165,7 +165,10 @@ impl GroupEvaluator {
         slot_ms: TimestampMs,
         membership: LiveMembership,
     ) -> Result<(RuleSeries, Option<RulerError>), RulerError> {
-        let evaluation = self.alerts.evaluate((index, rule), slot_ms, result, &self.queriers).await;
+        let reservation = self.memory.query_for(ReaderClass::Rule, u64::MAX, None).empty();
+        let text_memory = Arc::new(TextMemory::new(reservation, self.open_series[index].len()));
+        let evaluation =
+            self.alerts.evaluate((index, rule), slot_ms, result, &self.queriers, &text_memory).await;
         if matches!(evaluation, Err(RulerError::Alerts(alerts::RuleError::Limit { .. }))) {
             // As in Prometheus, a rule above its `limit` loses all its alerts.
             self.status.note_alerts(index, Vec::new());

@@ -299,6 +299,23 @@ async fn alerts_that_never_fit_end_with_their_rule_or_group() {
 }
 
 #[tokio::test]
+async fn a_template_takes_the_memory_of_its_result_and_not_of_its_source() {
+    let long_source = ["{{ if false }}", &"x".repeat(5000), "{{ end }}"].concat();
+    let rules = [("Short", &*long_source), ("Long", r#"{{ printf "%5000d" 1 }}"#)]
+        .map(|(name, text)| format!("  - {{alert: {name}, expr: many, annotations: {{text: '{text}'}}}}\n"));
+    let mut bench = RulerBench::new(&format!("groups:\n- name: g\n  rules:\n{}", rules.concat()));
+    bench.memory = storage::MemoryPool::within(u64::MAX, &storage::MemoryAccount::new(100_000, || 0));
+    bench.add_querier("q", |_, _| {
+        Ok((0..10).map(|number| (set(&[("instance", &number.to_string())]), 0.0)).collect())
+    });
+    let (context, ruler) = bench.start("r").await;
+    let rule = |index: usize| ruler.groups().remove(0).rules.remove(index);
+    until(|| rule(0).alerts.len() == 10).await;
+    until(|| rule(1).last_error.starts_with("the ruler has no memory for the 10 series")).await;
+    stop(context).await;
+}
+
+#[tokio::test]
 async fn a_rule_that_outgrows_the_memory_fails_alone_and_keeps_its_alerts() {
     let mut bench = RulerBench::new(&format!("{ONE_ALERT}  - {{record: small, expr: one}}\n"));
     bench.memory = storage::MemoryPool::within(u64::MAX, &storage::MemoryAccount::new(100_000, || 0));
