@@ -99,6 +99,7 @@ impl HeldNotices {
         let (_, epoch) = self.right;
         tokio::select! {
             never = self.resend_overdue() => never,
+            never = self.resend_stored() => never,
             never = self.touch_state(epoch) => never,
         }
     }
@@ -106,15 +107,9 @@ impl HeldNotices {
     /// Sends the alerts of rules whose next evaluation is overdue, for the Alertmanagers that get them from this ruler.
     async fn resend_overdue(&self) -> Infallible {
         let interval_ms = self.notices.group.interval_ms;
-        let validity_ms = self.notices.settings.times.validity_ms(interval_ms);
-        // An eighth of the validity: a notice is replaced long before it ends.
-        let check_ms = (validity_ms / 8).max(RESEND_CHECK_MS_MIN);
-        let (membership, epoch) = self.right;
-        let right =
-            SendRight::Holder { membership, lease: LeaseFence { lease: self.notices.group.lease(), epoch } };
+        let check_ms = self.resend_check_ms();
         loop {
             let now_ms = TimestampMs::now();
-            self.send_stored(now_ms + validity_ms, &right).await;
             for (rule, memory) in self.list_prolonged_rules() {
                 let evaluated_ms = memory.lock().evaluated_ms();
                 if evaluated_ms.is_some_and(|at_ms| now_ms - at_ms > interval_ms + check_ms) {
@@ -125,8 +120,29 @@ impl HeldNotices {
         }
     }
 
-    /// Sends the firing alerts of the rules that wait for memory. They go before those of other rules, since a full queue drops the oldest.
-    async fn send_stored(&self, ends_at_ms: TimestampMs, right: &SendRight) {
+    fn validity_ms(&self) -> i64 {
+        self.notices.settings.times.validity_ms(self.notices.group.interval_ms)
+    }
+
+    /// Returns an eighth of the validity, so that a notice is replaced long before it ends.
+    fn resend_check_ms(&self) -> i64 {
+        (self.validity_ms() / 8).max(RESEND_CHECK_MS_MIN)
+    }
+
+    /// Keeps the alerts of the rules that wait for memory firing.
+    async fn resend_stored(&self) -> Infallible {
+        let (membership, epoch) = self.right;
+        let right =
+            SendRight::Holder { membership, lease: LeaseFence { lease: self.notices.group.lease(), epoch } };
+        while !self.stored.is_empty() {
+            self.send_stored(self.validity_ms(), &right).await;
+            tokio::time::sleep(Duration::from_millis(self.resend_check_ms() as u64)).await;
+        }
+        std::future::pending().await
+    }
+
+    /// Sends the firing alerts of the rules that wait for memory.
+    async fn send_stored(&self, validity_ms: i64, right: &SendRight) {
         for ((index, rule), memory) in self.list_prolonged_rules() {
             let Some(stored) = self.stored.get(&index).and_then(Weak::upgrade) else { continue };
             for part in load_in_parts(&stored.state) {
@@ -134,7 +150,13 @@ impl HeldNotices {
                 if memory.lock().evaluated_ms().is_some() {
                     break;
                 }
-                self.notices.send(rule, part.last_notices(ends_at_ms), right.clone()).await;
+                self.notices
+                    .send(rule, part.last_notices(TimestampMs::now() + validity_ms), right.clone())
+                    .await;
+                // Queued at once they would take the memory that is lacking, and push each other out. Only the last notices cannot wait.
+                if matches!(right, SendRight::Holder { .. }) {
+                    self.notices.senders.wait_until_drained().await;
+                }
             }
         }
     }
@@ -169,7 +191,8 @@ impl HeldNotices {
             return;
         }
         let ends_at_ms = TimestampMs::now() + LAST_NOTICE_VALIDITY_MS;
-        self.send_stored(ends_at_ms, &SendRight::Anyone).await;
+        // These go first, since a full queue drops the oldest.
+        self.send_stored(LAST_NOTICE_VALIDITY_MS, &SendRight::Anyone).await;
         for ((_, rule), memory) in self.list_prolonged_rules() {
             let notices = memory.lock().last_notices(ends_at_ms);
             self.notices.send(rule, notices, SendRight::Anyone).await;

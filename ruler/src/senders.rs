@@ -186,6 +186,15 @@ impl AlertSenders {
         drop(self.alerting.subscribe().wait_for(|alerting| !alerting.alertmanagers.is_empty()).await);
     }
 
+    /// Waits until the Alertmanagers that work have taken nearly all of their queues.
+    pub(crate) async fn wait_until_drained(&self) {
+        let senders: Vec<_> =
+            self.current.lock().senders.iter().map(|(_, sender)| Arc::clone(sender)).collect();
+        for sender in senders {
+            sender.wait_until_drained().await;
+        }
+    }
+
     /// Queues alerts for all Alertmanagers.
     pub(crate) async fn send(
         self: &Arc<Self>,

@@ -15,7 +15,7 @@ use model::TimestampMs;
 use parking_lot::Mutex;
 use service::{Backoff, chain};
 use session::ClusterSession;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -41,6 +41,8 @@ pub(super) struct AlertSender {
     pub(super) metrics: SenderMetrics,
     queue: Mutex<AlertQueue>,
     wake: Notify,
+    /// Whether the last request has to be repeated. It is sent again whenever the queue may have shrunk.
+    is_retrying: watch::Sender<bool>,
     /// Ends the worker.
     pub(super) stop: CancellationToken,
 }
@@ -63,7 +65,15 @@ impl AlertSender {
         stop: CancellationToken,
     ) -> Self {
         metrics.capacity.set(capacity as i64);
-        Self { url, capacity, metrics, queue: Mutex::default(), wake: Notify::new(), stop }
+        Self {
+            url,
+            capacity,
+            metrics,
+            queue: Mutex::default(),
+            wake: Notify::new(),
+            is_retrying: watch::Sender::default(),
+            stop,
+        }
     }
 
     /// Queues alerts; drops the oldest when the queue is full.
@@ -74,6 +84,13 @@ impl AlertSender {
         self.metrics.waiting.set(queue.len() as i64);
         drop(queue);
         self.wake.notify_one();
+    }
+
+    /// Waits until at most one batch is queued. An Alertmanager that fails holds nobody up.
+    pub(super) async fn wait_until_drained(&self) {
+        let mut responses = self.is_retrying.subscribe();
+        let drained = responses.wait_for(|is_retrying| *is_retrying || self.queue.lock().len() <= BATCH_MAX);
+        drop(self.stop.run_until_cancelled(drained).await);
     }
 
     /// Takes the queue, for another sender to the same Alertmanager.
@@ -103,6 +120,7 @@ impl AlertSender {
         let mut alarm = session.alarm_check(Alarm::NotificationsFailing, ALARM_DELAY);
         loop {
             let batch = self.next_batch(session);
+            self.is_retrying.send_replace(is_failing);
             if batch.messages.is_empty() {
                 self.wake.notified().await;
                 continue;
