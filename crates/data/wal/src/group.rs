@@ -161,7 +161,7 @@ impl GroupLog {
         })
     }
 
-    /// Saves the committed position, without waiting for it to be durable. A crash may lose those of the last second.
+    /// Saves the committed position, without waiting for it to be durable.
     ///
     /// # Errors
     /// [`WalError::Failed`], [`WalError::Closed`].

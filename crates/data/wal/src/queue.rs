@@ -2,8 +2,6 @@
 //!
 //! Only appends count against the bound and need spare segments; votes, truncations and purges are small and
 //! always accepted, since elections and the freeing of space must work on a full disk.
-//!
-//! The committed position of a shard does not wake the writer. It is written with the next command, or at the idle sync.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -17,10 +15,7 @@ use tokio::time::timeout;
 use crate::error::WalError;
 use crate::format::{BATCH_HEADER_BYTES, record_bytes};
 use crate::group::GroupState;
-use crate::types::{Done, GroupId, LogEntry, LogId, SavedVote};
-
-/// How long the mark, and commands that no caller waits for, may stay without a sync.
-pub(crate) const IDLE_SYNC: Duration = Duration::from_secs(1);
+use crate::types::{Done, LogEntry, LogId, SavedVote};
 
 /// A change of a group's log.
 pub(crate) enum LogOperation {
@@ -40,16 +35,6 @@ pub(crate) struct QueuedCommand {
     pub(crate) op: LogOperation,
     pub(crate) done: Option<Done>,
     pub(crate) bytes: u64,
-}
-
-impl QueuedCommand {
-    /// Returns whether the command stays queued until the writer has other work.
-    ///
-    /// A replica that loses its committed position learns it again from a leader. The control group's is written at once all the
-    /// same: it is rare, and a node starts from that state before it has a leader.
-    pub(crate) fn is_deferred(&self) -> bool {
-        matches!(self.op, LogOperation::Committed(_)) && self.group.id != GroupId::CONTROL
-    }
 }
 
 /// Whether appends are accepted.
@@ -84,8 +69,6 @@ struct QueueState {
     admission: AppendAdmission,
     /// Whether the writer was woken for something besides commands.
     nudged: bool,
-    /// Whether the writer's wait ends by itself. If not, a deferred command must wake it to start that timer.
-    has_timer: bool,
 }
 
 impl QueueState {
@@ -119,7 +102,6 @@ impl CommandQueue {
             last_number: 0,
             admission: AppendAdmission::Preparing,
             nudged: false,
-            has_timer: false,
         };
         Self { inner: Mutex::new(inner), filled: Notify::new(), room: Notify::new(), bytes_max }
     }
@@ -155,48 +137,34 @@ impl CommandQueue {
         inner.bytes += bytes;
         inner.last_number += 1;
         let number = inner.last_number;
-        let command = QueuedCommand { number, group: Arc::clone(group), op, done, bytes };
-        let wakes_writer = !command.is_deferred() || !inner.has_timer;
-        inner.commands.push_back(command);
+        inner.commands.push_back(QueuedCommand { number, group: Arc::clone(group), op, done, bytes });
         drop(inner);
-        if wakes_writer {
-            self.filled.notify_one();
-        }
+        self.filled.notify_one();
         Ok(number)
     }
 
-    /// Takes commands up to about that many bytes, waiting for one that is not deferred. When no time is given, it waits
-    /// forever on an empty queue, and otherwise for [`IDLE_SYNC`].
+    /// Takes commands up to about that many bytes, waiting for the first one; forever when no time is given.
     ///
-    /// Returns the deferred commands, if any, when the time is over or the writer was nudged, and `None` when the queue is
-    /// closed and empty.
-    pub(crate) async fn take(
-        &self,
-        bytes_max: u64,
-        mut wait: Option<Duration>,
-    ) -> Option<Vec<QueuedCommand>> {
+    /// Returns no commands when the time is over or the writer was nudged, and `None` when the queue is closed and
+    /// empty.
+    pub(crate) async fn take(&self, bytes_max: u64, wait: Option<Duration>) -> Option<Vec<QueuedCommand>> {
         loop {
             {
                 let mut inner = self.inner.lock();
-                let is_closed = inner.admission == AppendAdmission::Closed;
-                if is_closed && inner.commands.is_empty() {
-                    return None;
-                }
-                let is_due = is_closed || !inner.commands.iter().all(QueuedCommand::is_deferred);
-                if is_due || std::mem::take(&mut inner.nudged) {
+                if !inner.commands.is_empty() {
                     return Some(inner.take(bytes_max));
                 }
-                if !inner.commands.is_empty() {
-                    wait = wait.or(Some(IDLE_SYNC));
+                if inner.admission == AppendAdmission::Closed {
+                    return None;
                 }
-                inner.has_timer = wait.is_some();
+                if std::mem::take(&mut inner.nudged) {
+                    return Some(Vec::new());
+                }
             }
             let filled = self.filled.notified();
             match wait {
                 None => filled.await,
-                Some(wait) if timeout(wait, filled).await.is_err() => {
-                    return Some(self.inner.lock().take(bytes_max));
-                }
+                Some(wait) if timeout(wait, filled).await.is_err() => return Some(Vec::new()),
                 Some(_) => {}
             }
         }

@@ -1,6 +1,5 @@
 //! The log, as Raft uses it, with crashes and damage.
 
-mod commits;
 mod crashes;
 mod damage;
 mod engine;

@@ -13,11 +13,11 @@ use tokio::time::Instant;
 use crate::error::WalError;
 use crate::format::{RecordHeader, RecordKind, record_bytes};
 use crate::mark::MARK_NAME;
-use crate::queue::{AppendAdmission, IDLE_SYNC};
+use crate::queue::AppendAdmission;
 use crate::segment::LogSegment;
 use crate::types::LogId;
 use crate::wal::WalHealth;
-use crate::writer::{LogWriter, WrittenEntry};
+use crate::writer::{IDLE_SYNC, LogWriter, WrittenEntry};
 
 /// Returns whether an error says that a disk has no space.
 pub(crate) fn is_full(error: &io::Error) -> bool {

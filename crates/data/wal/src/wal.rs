@@ -183,7 +183,7 @@ impl Wal {
             free_after: None,
             cached: VecDeque::new(),
             mark_is_dirty: false,
-            mark_due: Instant::now() + crate::queue::IDLE_SYNC,
+            mark_due: Instant::now() + crate::writer::IDLE_SYNC,
             full_since: None,
             room_bytes: Arc::clone(&room_bytes),
         };

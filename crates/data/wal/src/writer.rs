@@ -26,12 +26,15 @@ use crate::format::{
 };
 use crate::group::GroupState;
 use crate::mark::{DurableMark, MARK_NAME};
-use crate::queue::{AppendAdmission, CommandQueue, IDLE_SYNC, LogOperation, QueuedCommand};
+use crate::queue::{AppendAdmission, CommandQueue, LogOperation, QueuedCommand};
 use crate::segment::{LogSegment, RecordLocation, segment_name};
 use crate::spares::SpareSegments;
 use crate::types::{LogId, SavedVote};
 use crate::wal::{GroupTable, StatCounters};
 use crate::{ExecutionMode, WalConfig, WalHealth};
+
+/// How long the mark, and writes that no caller waits for, may stay without a sync.
+pub(crate) const IDLE_SYNC: Duration = Duration::from_secs(1);
 
 /// A slow disk spends at most about one part in this many on the mark. With a sync of a second, the mark would otherwise be due in
 /// each cycle, and double the time of every append and vote.
@@ -167,8 +170,7 @@ impl LogWriter {
         if let Err(error) = self.write(&commands, &mut written) {
             return Err((commands, error));
         }
-        let is_idle_sync = commands.iter().all(QueuedCommand::is_deferred);
-        if is_idle_sync || commands.iter().any(|command| command.done.is_some()) {
+        if commands.is_empty() || commands.iter().any(|command| command.done.is_some()) {
             let delay = self.head().file.sync_delay();
             if !delay.is_zero() {
                 sleep(delay).await;
