@@ -128,7 +128,8 @@ fn report_unapplied(new: &ServerSettings, file: &Value, report: &mut ComparisonR
             "it was rejected".to_owned(),
         );
     }
-    for setting in list(&new.unapplied) {
+    // No reload or restart changes what was fixed at bootstrap, such as the name of a recovered cluster.
+    for setting in list(&new.unapplied).filter(|setting| setting["reason"] != "bootstrap") {
         let [key, reason] = ["key", "message"].map(|name| to_text(&setting[name]).unwrap_or_default());
         report.add_difference(Settings, Cause::ConfigNotApplied, &key, reason);
     }
