@@ -4,6 +4,7 @@
 //! - `ha_pairs` elects one replica among Prometheus servers that send the same series; `standbys` notices those whose series differ.
 //! - `groups` keeps what batch jobs push in the control state, and `sampler` stores it periodically, as if it were scraped.
 //! - `read_only` refuses all pushes to a cluster with a read-only bucket, and `reserving` those for which memory is short.
+//! - `startup` holds them back until the ingester knows its cluster.
 
 mod groups;
 mod ha_pairs;
@@ -13,6 +14,7 @@ mod read_only;
 mod reserving;
 mod sampler;
 mod standbys;
+mod startup;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,6 +88,7 @@ pub(crate) struct PushReceivers {
     groups: Arc<dyn PushedGroups>,
     otlp: OtlpReceiver,
     otlp_service: OtlpService,
+    session: Arc<ClusterSession>,
     control: RaftGroup,
     feed: Arc<ControlFeed>,
     sample_interval: Duration,
@@ -135,9 +138,11 @@ impl PushReceivers {
             intake = Intake::new(ports.clone(), ports.clone(), reporter, None, || false);
             groups = ports;
         }
-        let stores_deltas = move || session.state().level >= ClusterLevel::DELTAS;
+        let states = session.watch();
+        let stores_deltas = move || states.borrow().level >= ClusterLevel::DELTAS;
         let otlp = OtlpReceiver::new(intake.clone(), config.otlp, stores_deltas);
-        let otlp_service = OtlpService { receiver: otlp.clone(), pool: config.request_pool };
+        let otlp_service =
+            OtlpService { receiver: otlp.clone(), pool: config.request_pool, session: session.clone() };
         let sample_interval = config.sample_interval;
         Self {
             intake,
@@ -146,6 +151,7 @@ impl PushReceivers {
             groups,
             otlp,
             otlp_service,
+            session,
             control,
             feed,
             sample_interval,
@@ -164,7 +170,8 @@ impl PushReceivers {
 
     /// Returns the HTTP write APIs.
     pub(crate) fn http_routes(&self) -> RouteTable {
-        intake::push_routes(&self.intake, &self.otlp, self.groups.clone())
+        let routes = intake::push_routes(&self.intake, &self.otlp, self.groups.clone());
+        startup::hold_requests(routes, &self.session)
     }
 
     /// Returns the gRPC service of OpenTelemetry.

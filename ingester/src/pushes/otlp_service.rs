@@ -20,10 +20,13 @@ use otlp::wire::ExportMetricsServiceResponse;
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::guard::{OTLP_SERVICE, otlp_method};
 use request_body::{BodyError, Compression};
+use session::ClusterSession;
 use storage::{RequestMemory, RequestPool, StorageError};
 use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tower::Service;
+
+use super::startup::wait_for_cluster;
 
 /// Before a message, one byte says whether it is compressed, and four give its length.
 const PREFIX_BYTES: usize = 5;
@@ -33,6 +36,7 @@ const PREFIX_BYTES: usize = 5;
 pub(crate) struct OtlpService {
     pub(crate) receiver: OtlpReceiver,
     pub(crate) pool: Arc<RequestPool>,
+    pub(crate) session: Arc<ClusterSession>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -71,6 +75,10 @@ impl OtlpService {
     async fn export(&self, request: Request<Body>) -> Result<ExportMetricsServiceResponse, Status> {
         if otlp_method(request.uri().path()) != Some("Export") {
             return Err(Status::unimplemented("unknown method: this service has only Export"));
+        }
+        if let Err(error) = wait_for_cluster(&self.session).await {
+            self.receiver.count_unread(&error);
+            return Err(Status::unavailable(error.to_string()));
         }
         let caller = access::Caller::from_request(request.extensions());
         access::warn_of_tenant(|name| caller.name().is_none() && request.headers().contains_key(name));
