@@ -204,11 +204,12 @@ impl GroupAlerts {
     async fn take_over(&mut self, epoch: Epoch) -> Result<BTreeMap<RuleId, Arc<StoredRule>>, SessionError> {
         let lease = self.group.lease();
         if self.left_at_ms.is_none() {
-            self.left_at_ms = Some(self.session.read_alerts(&lease).await?.touched_ms());
+            self.left_at_ms = Some(self.session.read_group_times(&lease).await?.touched_ms());
         }
         self.take_state(epoch).await?;
+        let known = self.former.alert_state.read_if_followed().await.unwrap_or_default();
         // Only a read after the take is sure to have all commands of the former holder.
-        let state = self.session.read_alerts(&lease).await?;
+        let state = self.session.read_alerts(&lease, &known).await?;
         let gap = self.left_at_ms.take().and_then(|left_at_ms| self.gaps.unwatched_since(left_at_ms));
         Ok(state
             .rules()

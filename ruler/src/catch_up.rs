@@ -204,7 +204,7 @@ impl GroupCatchUp {
         self.session()
             .change_alerts(&AlertCommand::Take { right: right.clone(), at_ms: TimestampMs::now() })
             .await?;
-        let former = self.session().read_alerts(&right.group).await?.progress();
+        let former = self.session().read_group_times(&right.group).await?.progress();
         let first_ms = backlog.borrow().first_ms();
         let fresh = RecordingProgress::begun(self.hash_definition(delete_mark), first_ms - 1);
         let Some(former) = former else { return Ok(fresh) };

@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::alert_copy::AlertStateCopy;
 use crate::alerting::{FormerRules, GroupAlerts};
 use crate::catch_up::{CatchUpPorts, GroupCatchUp};
 use crate::endings::GroupEndings;
@@ -44,6 +45,7 @@ pub(crate) struct WorkerPorts {
     pub(crate) tenants: access::FollowedTenants,
     pub(crate) configured: ConfiguredGroups,
     pub(crate) former_rules: Arc<FormerRules>,
+    pub(crate) alert_state: Arc<AlertStateCopy>,
     pub(crate) catch_up: CatchUpPorts,
 }
 

@@ -22,6 +22,7 @@
 //! result breaks a limit, writes nothing; series that vanish from a rule's result get a staleness marker at that time. A
 //! hand-over ends only the series that vanished meanwhile (`endings`), and resets no alert. Source of all behaviour: Prometheus 3, `rules/`.
 
+mod alert_copy;
 mod alerting;
 mod assignment;
 mod backfill;

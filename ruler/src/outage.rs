@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 use alerts::{Alarm, AlertingState};
 use model::TimestampMs;
 use proto::control::AlarmCause;
-use session::{ClusterAlarms, ClusterSession, KnownAlerts};
-use tokio::sync::watch;
+use session::{ClusterAlarms, ClusterSession};
 
 use crate::alerting::match_stored_ids;
 use crate::groups::GroupWorkers;
@@ -41,7 +40,7 @@ impl ControlOutage {
     }
 
     /// Keeps the alerts of all groups firing, unless another ruler still evaluates rules.
-    async fn resend_if_due(&mut self, groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) {
+    async fn resend_if_due(&mut self, groups: &GroupWorkers) {
         let now = Instant::now();
         if now < self.next_resend {
             return;
@@ -49,8 +48,7 @@ impl ControlOutage {
         self.next_resend = now + RESEND_INTERVAL;
         self.is_only_here = another_evaluates(&groups.ports.session).await;
         if !self.is_only_here {
-            let states = known.borrow().states.clone();
-            resend_firing_alerts(groups, &states.rules).await;
+            resend_firing_alerts(groups, &groups.ports.alert_state.latest()).await;
         }
     }
 
@@ -66,19 +64,13 @@ impl ControlOutage {
 /// Runs until it is dropped.
 pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
     groups.ports.senders.wait_configured().await;
-    let known = watch::Sender::default();
-    let follow = async {
-        loop {
-            groups.ports.session.follow_alerts(&known).await;
-        }
-    };
     tokio::select! {
-        never = follow => never,
-        never = keep_sending(groups, &known) => never,
+        never = groups.ports.alert_state.follow(&groups.ports.session) => never,
+        never = keep_sending(groups) => never,
     }
 }
 
-async fn keep_sending(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>) -> Infallible {
+async fn keep_sending(groups: &GroupWorkers) -> Infallible {
     let session = &groups.ports.session;
     let mut alarms = ClusterAlarms::default();
     // Kept apart, because no other ruler may know of this one, and so none would end it.
@@ -91,7 +83,7 @@ async fn keep_sending(groups: &GroupWorkers, known: &watch::Sender<KnownAlerts>)
             outage = None;
         } else {
             let outage = outage.get_or_insert_with(ControlOutage::begin);
-            outage.resend_if_due(groups, known).await;
+            outage.resend_if_due(groups).await;
             if outage.is_only_here {
                 // The others send the alarms, and know when they end.
                 causes.clear();

@@ -100,6 +100,7 @@ impl RulerRole {
         let senders =
             AlertSenders::new(context.clone(), Arc::clone(&session), sender_metrics, capacity, dialer);
         let configured = ConfiguredGroups::default();
+        let alert_state = Arc::default();
         let ports = WorkerPorts {
             context: context.clone(),
             session,
@@ -109,7 +110,8 @@ impl RulerRole {
             gaps: DataGaps::default(),
             memory,
             tenants: sources.tenants.clone(),
-            former_rules: Arc::new(FormerRules::new(configured.clone())),
+            former_rules: Arc::new(FormerRules::new(configured.clone(), Arc::clone(&alert_state))),
+            alert_state,
             catch_up: CatchUpPorts::new(
                 appenders.late,
                 configured.clone(),

@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 
 use crate::groups::GroupWorkers;
 use crate::senders::{AlertSenders, KnownAlertmanagers};
-use crate::status::{GroupStatus, RuleStatus};
+use crate::status::{AlertCounts, GroupStatus, RuleStatus};
 
 /// The memory of an alert in a response without its texts, most of it for the map of its annotations.
 const LISTED_ALERT_BYTES: usize = 600;
@@ -112,7 +112,7 @@ fn rule_to_wire(status: RuleStatus, request: &GroupsRequest) -> WireRule {
         last_error: status.last_error,
         last_evaluation_ms: status.last_evaluation_ms.unwrap_or_default().0,
         evaluation_seconds: status.evaluation_time.as_secs_f64(),
-        ..list_alerts(&status.alerts, request)
+        ..list_alerts(&status.alerts, status.unloaded, request)
     };
     match status.rule {
         RuleConfig::Recording(rule) => {
@@ -131,12 +131,14 @@ fn rule_to_wire(status: RuleStatus, request: &GroupsRequest) -> WireRule {
     }
 }
 
-/// Returns a rule with nothing but the alerts that a request asks for, and the numbers of those beyond its limit.
-fn list_alerts(alerts: &[(LabelSet, RuleAlert)], request: &GroupsRequest) -> WireRule {
+/// Returns a rule with nothing but the alerts that a request asks for, and the numbers of those that are left out.
+fn list_alerts(alerts: &[(LabelSet, RuleAlert)], unloaded: AlertCounts, request: &GroupsRequest) -> WireRule {
     let mut rule = WireRule::default();
     if request.without_alerts {
         return rule;
     }
+    rule.omitted_firing = unloaded.firing;
+    rule.omitted_pending = unloaded.pending;
     let is_firing = |alert: &RuleAlert| alert.stage.state() == AlertState::Firing;
     let mut listed: Vec<&(LabelSet, RuleAlert)> = alerts.iter().collect();
     if let Some(limit) = request.alert_limit.filter(|limit| *limit < alerts.len() as u64) {

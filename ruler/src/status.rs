@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alerts::RuleAlert;
+use alerts::{AlertState, RuleAlert};
 use config::rules::{RuleConfig, RuleScope};
 use model::{LabelSet, TimeRange, TimestampMs};
 use parking_lot::Mutex;
@@ -50,6 +50,15 @@ pub struct RuleStatus {
     pub evaluation_time: Duration,
     /// The pending and firing alerts of an alerting rule, by their labels.
     pub alerts: Arc<[(LabelSet, RuleAlert)]>,
+    /// The alerts that cannot be listed, because the ruler has no memory to load them.
+    pub(crate) unloaded: AlertCounts,
+}
+
+/// How many alerts are in each active state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct AlertCounts {
+    pub(crate) firing: u64,
+    pub(crate) pending: u64,
 }
 
 /// One rule group.
@@ -94,6 +103,8 @@ impl RuleStatus {
         let highest = self.alerts.iter().map(|(_, alert)| alert.stage.state()).max();
         match highest {
             Some(state) => state.as_str(),
+            None if self.unloaded.firing > 0 => AlertState::Firing.as_str(),
+            None if self.unloaded.pending > 0 => AlertState::Pending.as_str(),
             None if self.last_evaluation_ms.is_some() => "inactive",
             None => "unknown",
         }
@@ -128,6 +139,7 @@ fn rule_status(rule: &RuleConfig) -> RuleStatus {
         last_evaluation_ms: None,
         evaluation_time: Duration::ZERO,
         alerts: Arc::from([]),
+        unloaded: AlertCounts::default(),
     }
 }
 
@@ -201,13 +213,27 @@ impl SharedStatus {
     }
 
     pub(crate) fn note_alerts(&self, index: usize, alerts: Vec<(LabelSet, RuleAlert)>) {
-        let alerts = alerts.into();
-        self.0.lock().status.rules[index].alerts = alerts;
+        self.note_all_alerts(index, alerts, AlertCounts::default());
+    }
+
+    pub(crate) fn note_all_alerts(
+        &self,
+        index: usize,
+        loaded: Vec<(LabelSet, RuleAlert)>,
+        unloaded: AlertCounts,
+    ) {
+        let alerts = loaded.into();
+        let rule = &mut self.0.lock().status.rules[index];
+        rule.alerts = alerts;
+        rule.unloaded = unloaded;
     }
 
     /// Forgets the alerts of all rules: another ruler knows them.
     pub(crate) fn forget_alerts(&self) {
-        self.0.lock().status.rules.iter_mut().for_each(|rule| rule.alerts = Arc::from([]));
+        for rule in &mut self.0.lock().status.rules {
+            rule.alerts = Arc::from([]);
+            rule.unloaded = AlertCounts::default();
+        }
     }
 
     pub(crate) fn note_group(&self, began_ms: TimestampMs, took: Duration) {

@@ -84,7 +84,7 @@ impl CopyRemoval {
     }
 
     async fn remove(&self, right: GroupRight, id: RuleId) -> Result<(), SessionError> {
-        let state = self.session.read_alerts(&right.group).await?;
+        let state = self.session.read_alerts(&right.group, &self.former.alert_state.latest()).await?;
         let (Some(copies), Some(memory)) = (state.rules().get(&id), self.memory.upgrade()) else {
             return Ok(());
         };

@@ -15,25 +15,25 @@ use cluster::ClusterLevel;
 use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
 use service::chain;
-use session::{ClusterSession, KnownAlerts, SessionError};
-use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, timeout};
+use session::{ClusterSession, SessionError};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::namesakes::{FORMER_NAMESAKES_MAX, list_alerting, list_ids, make_id, match_stored_ids};
 use super::{GroupAlerts, HeldAlerts, commit_error, load_in_parts};
 use crate::RulerError;
+use crate::alert_copy::AlertStateCopy;
 use crate::load::{ConfiguredGroups, LoadedGroup};
 use crate::notices::SharedMemory;
 
-/// How long a rule's first alerts wait for a copy of the alert state.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one copy serves further rules, unless the rules change: all groups have their first slot within about this time.
 const READ_REUSED_FOR: Duration = Duration::from_secs(60);
 
 /// Finds the alerts that rules had in other groups; shared by all groups of a ruler.
 pub(crate) struct FormerRules {
     pub(super) configured: ConfiguredGroups,
+    pub(super) alert_state: Arc<AlertStateCopy>,
     last_read: tokio::sync::Mutex<Option<FormerRead>>,
     /// Has one permit, since several rules may need the lease of the same former group.
     pub(super) removals: Semaphore,
@@ -57,8 +57,13 @@ pub(super) struct FormerRule {
 }
 
 impl FormerRules {
-    pub(crate) fn new(configured: ConfiguredGroups) -> Self {
-        Self { configured, last_read: tokio::sync::Mutex::default(), removals: Semaphore::new(1) }
+    pub(crate) fn new(configured: ConfiguredGroups, alert_state: Arc<AlertStateCopy>) -> Self {
+        Self {
+            configured,
+            alert_state,
+            last_read: tokio::sync::Mutex::default(),
+            removals: Semaphore::new(1),
+        }
     }
 
     /// Returns whether this ruler has a group with rules under the name of a lease.
@@ -73,26 +78,15 @@ impl FormerRules {
         let groups = self.configured.get();
         last_read.take_if(|read| !Arc::ptr_eq(&read.groups, &groups) || read.at.elapsed() > READ_REUSED_FOR);
         if last_read.is_none() {
-            let rules = find_former_rules(&read_state(session).await, &groups);
+            let state = self.alert_state.read(session).await.unwrap_or_else(|| {
+                warn!("cannot read the alert state; the alerts of moved rules begin again");
+                AlertingState::default()
+            });
+            let rules = find_former_rules(&state, &groups);
             *last_read = Some(FormerRead { groups, at: Instant::now(), rules });
         }
         last_read.as_ref().and_then(|read| read.rules.get(&name)).cloned().unwrap_or_default()
     }
-}
-
-/// Returns a copy of the alert state; an empty one if none arrives in time.
-async fn read_state(session: &ClusterSession) -> AlertingState {
-    let known = watch::Sender::<KnownAlerts>::default();
-    let mut copies = known.subscribe();
-    tokio::select! {
-        () = session.follow_alerts(&known) => {}
-        arrived = timeout(READ_TIMEOUT, copies.changed()) => {
-            if arrived.is_err() {
-                warn!("cannot read the alert state; the alerts of moved rules begin again");
-            }
-        }
-    }
-    known.borrow().states.rules.clone()
 }
 
 /// Returns the rules in the alert state that their groups no longer have, by their ids.
@@ -279,7 +273,7 @@ impl GroupAlerts {
         retired_ms: TimestampMs,
     ) -> Result<(), SessionError> {
         self.session.change_alerts(&AlertCommand::Take { right: right.clone(), at_ms: retired_ms }).await?;
-        let state = self.session.read_alerts(&right.group).await?;
+        let state = self.session.read_alerts(&right.group, &self.former.alert_state.latest()).await?;
         let now_ms = TimestampMs::now();
         // Another ruler has had the group since, and has given its alerts a later end.
         if state.touched_ms() > retired_ms

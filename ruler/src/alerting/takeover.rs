@@ -5,13 +5,14 @@
 
 use std::sync::{Arc, OnceLock};
 
-use alerts::{RuleAlertState, RuleId, RuleMemory};
+use alerts::{AlertState, RuleAlertState, RuleId, RuleMemory};
 use model::{LabelSet, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use storage::{MemoryPool, ReaderClass};
 
 use super::GroupAlerts;
 use crate::RulerError;
+use crate::status::AlertCounts;
 
 /// The memory of an alert without its texts: its entries in the maps and sets of its rule, and the map of its annotations.
 const ALERT_BYTES: usize = 1000;
@@ -79,6 +80,21 @@ impl GroupAlerts {
     ) -> Result<Vec<LabelSet>, RulerError> {
         let Some(&id) = self.rule_ids.get(&index) else { return Ok(Vec::new()) };
         self.load(id, pool)
+    }
+
+    /// Counts the alerts of the rule at an index that wait for memory.
+    pub(crate) fn count_unloaded(&self, index: usize) -> AlertCounts {
+        let mut counts = AlertCounts::default();
+        let Some(rule) = self.rule_ids.get(&index).and_then(|id| self.held.stored.get(id)) else {
+            return counts;
+        };
+        for part in load_in_parts(&rule.state) {
+            for (_, alert) in part.active() {
+                counts.firing += u64::from(alert.stage.state() == AlertState::Firing);
+                counts.pending += u64::from(alert.stage.state() == AlertState::Pending);
+            }
+        }
+        counts
     }
 
     fn load(&mut self, id: RuleId, pool: &Arc<MemoryPool>) -> Result<Vec<LabelSet>, RulerError> {

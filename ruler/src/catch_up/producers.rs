@@ -71,7 +71,7 @@ impl GroupProducers {
         let mut reached_ms = TimestampMs::MAX;
         for Producer { group, is_awaited, complete_slots } in &mut self.producers {
             let lease = group.lease();
-            let progress = match session.read_alerts(&lease).await {
+            let progress = match session.read_group_times(&lease).await {
                 Ok(state) => state.progress(),
                 Err(error) => {
                     warn!(lease, %error, "cannot read the progress of recording rules; retrying");

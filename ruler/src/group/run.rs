@@ -244,6 +244,14 @@ impl GroupEvaluator {
             Ok(series) | Err(RulerError::SeriesRefused { series, .. }) => totals.samples += series,
             Err(_) => totals.failed.push(index),
         }
+        // The alerts that it was taken over with keep firing, and no evaluation has listed them yet.
+        if matches!(result, Err(RulerError::Memory { .. } | RulerError::TakeoverMemory { .. })) {
+            self.status.note_all_alerts(
+                index,
+                self.alerts.list_active(index),
+                self.alerts.count_unloaded(index),
+            );
+        }
         let is_recording = matches!(self.group.rules[index], RuleConfig::Recording(_));
         totals.has_hole |= is_recording && result.as_ref().is_err_and(RulerError::is_temporary);
         let result = overflow.map_or(result, Err);

@@ -264,6 +264,7 @@ async fn a_rule_whose_alerts_do_not_fit_after_a_takeover_fails_alone_and_keeps_t
     let rule = |index: usize| ruler.groups().remove(0).rules.remove(index);
     until(|| rule(0).last_error.contains("no memory to take over the 300 alerts of this rule")).await;
     until(|| rule(1).health == RuleHealth::Good).await;
+    assert_eq!((rule(0).state(), rule(0).unloaded.firing), ("firing", STORM_ALERTS as u64));
     let mut first_ends = BTreeMap::new();
     let mut prolonged = BTreeSet::new();
     while prolonged.len() <= STORM_ALERTS {
@@ -279,7 +280,7 @@ async fn a_rule_whose_alerts_do_not_fit_after_a_takeover_fails_alone_and_keeps_t
 
     drop(other_work);
     until(|| rule(0).health == RuleHealth::Good).await;
-    assert_eq!(active_at(&ruler), active_at_ms);
+    assert_eq!((active_at(&ruler), rule(0).unloaded.firing), (active_at_ms, 0));
     stop(context).await;
 }
 

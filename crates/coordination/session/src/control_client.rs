@@ -146,7 +146,7 @@ impl ControlClient {
         Ok((changed.index, response.map_err(malformed)?))
     }
 
-    /// Reads the alert state of a rule group.
+    /// Reads the alert state of a rule group. Each command of it passes through `admit`, which ends the read by returning `None`.
     ///
     /// # Errors
     /// As [`ControlClient::join`], and when the stream breaks.
@@ -154,6 +154,7 @@ impl ControlClient {
         &self,
         state: &ControlState,
         group: &str,
+        admit: impl Fn(AlertCommand) -> Option<AlertCommand>,
     ) -> Result<GroupAlertState, SessionError> {
         let request = ReadRequest { group: group.to_owned() };
         let call = |channel: Channel| {
@@ -168,6 +169,7 @@ impl ControlClient {
             let next = next.map_err(|_| broken("timed out reading the alert state".to_owned()))?;
             let Some(next) = next.map_err(|status| broken(status.message().to_owned()))? else { break };
             let command = AlertCommand::decode(&next.command).map_err(malformed)?;
+            let Some(command) = admit(command) else { break };
             alert_state.apply(command).map_err(malformed)?;
         }
         Ok(alert_state.group(group).map(Arc::unwrap_or_clone).unwrap_or_default())

@@ -13,6 +13,7 @@
 //! work of the roles, listening sockets, and sending samples (the crate `writer`).
 
 mod alarms;
+mod alert_reads;
 mod alert_states;
 mod causes;
 mod control_client;

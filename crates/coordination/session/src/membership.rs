@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use alertmanager_state::CommandResult;
-use alerts::{Alarm, AlertCommand, GroupAlertState};
+use alerts::{Alarm, AlertCommand};
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -334,14 +334,6 @@ impl ClusterSession {
     /// As [`ControlClient::propose`].
     pub async fn change_alerts(&self, command: &AlertCommand) -> Result<(), SessionError> {
         self.client.change_alerts(&self.state(), command).await
-    }
-
-    /// Reads the alert state of a rule group. See [`ControlClient::read_alerts`].
-    ///
-    /// # Errors
-    /// As [`ControlClient::read_alerts`].
-    pub async fn read_alerts(&self, group: &str) -> Result<GroupAlertState, SessionError> {
-        self.client.read_alerts(&self.state(), group).await
     }
 
     /// Proposes a command of the notifiers. See [`ControlClient::change_notifications`].
