@@ -4,7 +4,7 @@
 //! - `ha_pairs` elects one replica among Prometheus servers that send the same series; `standbys` notices those whose series differ.
 //! - `groups` keeps what batch jobs push in the control state, and `sampler` stores it periodically, as if it were scraped.
 //! - `read_only` refuses all pushes to a cluster with a read-only bucket, and `reserving` those for which memory is short.
-//! - `startup` holds them back until the ingester knows its cluster.
+//! - `startup` refuses them until the ingester knows its cluster.
 
 mod groups;
 mod ha_pairs;
@@ -171,7 +171,7 @@ impl PushReceivers {
     /// Returns the HTTP write APIs.
     pub(crate) fn http_routes(&self) -> RouteTable {
         let routes = intake::push_routes(&self.intake, &self.otlp, self.groups.clone());
-        startup::hold_requests(routes, &self.session)
+        startup::guard_routes(routes, &self.session)
     }
 
     /// Returns the gRPC service of OpenTelemetry.

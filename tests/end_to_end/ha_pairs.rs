@@ -5,8 +5,8 @@ use std::fs;
 use serde_json::Value;
 
 use crate::harness::{
-    LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, free_ports, norn_command, now_ms, series, time_ms,
-    until,
+    LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, SHIP_EACH_SECOND, free_ports, norn_command, now_ms,
+    recover_bucket, series, time_ms, until,
 };
 
 #[tokio::test]
@@ -45,6 +45,39 @@ async fn backlogs_fill_an_outage_once_at_any_ingester() {
     let listed: Value =
         serde_json::from_slice(&output.expect("the binary starts").stdout).expect("it is JSON");
     assert_eq!([&listed[0]["pair"], &listed[0]["elected_at"]], [&pair["name"], &pair["electedAt"]]);
+}
+
+#[tokio::test]
+async fn a_standby_that_retries_all_through_a_recovery_does_not_fill_the_same_time() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("norn.yml"), NO_SCRAPES).expect("a file");
+    let flags = ["--config.file=norn.yml", SHIP_EACH_SECOND];
+    let port = free_ports(1);
+    let mut lost = NornProcess::standalone(dir.path(), port, &flags).await;
+    let writer = RemoteWriter::new(&lost.address);
+    let send = async |replica: &str, sample: (i64, f64)| {
+        let written =
+            [series("requests_total", &[("__replica__", replica), ("cluster", "eu")], vec![sample])];
+        writer.write(&written).await.map_err(|error| format!("{error:?}"))
+    };
+    let at_ms = now_ms();
+    send("a", (at_ms, 1.0)).await.expect("it is elected");
+    // A clean stop ships the rest of the log.
+    lost.stop().await;
+    fs::remove_dir_all(dir.path().join("data/ingester")).expect("nothing runs there");
+
+    let retry = until("the standby's push", async || send("b", (at_ms - 1000, 2.0)).await);
+    let approve = async {
+        until("the wait for an approval", async || {
+            let (_, text) = lost.api().get("/-/ready").await?;
+            if text.contains("norn recover bucket") { Ok(()) } else { Err(text) }
+        })
+        .await;
+        recover_bucket(dir.path(), &["--objstore.dir=data/objects", "--yes"]).await.expect("it is lost");
+    };
+    let (recovered, _, ()) = tokio::join!(NornProcess::standalone(dir.path(), port, &flags), retry, approve);
+    let found = until("an answer", async || recovered.api().raw("requests_total[1h]", at_ms).await).await;
+    assert_eq!(found[0].1, [(at_ms, 1.0)]);
 }
 
 #[tokio::test]

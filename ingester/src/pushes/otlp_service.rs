@@ -26,7 +26,7 @@ use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tower::Service;
 
-use super::startup::wait_for_cluster;
+use super::startup::check_started;
 
 /// Before a message, one byte says whether it is compressed, and four give its length.
 const PREFIX_BYTES: usize = 5;
@@ -76,7 +76,7 @@ impl OtlpService {
         if otlp_method(request.uri().path()) != Some("Export") {
             return Err(Status::unimplemented("unknown method: this service has only Export"));
         }
-        if let Err(error) = wait_for_cluster(&self.session).await {
+        if let Err(error) = check_started(&self.session) {
             self.receiver.count_unread(&error);
             return Err(Status::unavailable(error.to_string()));
         }
