@@ -58,7 +58,11 @@ def count_blocks(system: System) -> int:
 
 def count_missed_evaluations(system: System) -> int:
     name = "vmalert_iteration_missed_total" if system.name == "victoria" else "prometheus_rule_group_iterations_missed_total"
-    return round(sum(system.metric(process, name) for process in system.running))
+    # Norn counts the evaluations during which a group had no ruler only in the second metric. Others may be in both.
+    counts = [
+        sum(system.metric(process, one) for process in system.running) for one in (name, "norn_ruler_recordings_missed_total")
+    ]
+    return round(max(counts))
 
 
 def describe_period(usage: Usage, viewer: Viewer, start: float) -> dict[str, object]:

@@ -2,6 +2,7 @@
 
 # mypy: disable-error-code="import-not-found"
 
+import asyncio
 import contextlib
 import functools
 import gc
@@ -103,24 +104,30 @@ class Targets:
         _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
         self.port = lab.ports(1)
-        self.listener = lab.enter_context(socket.create_server(("127.0.0.1", self.port), backlog=BACKLOG))
-        # Closing alone would not wake the thread that accepts.
-        lab.callback(self.listener.shutdown, socket.SHUT_RDWR)
-        threading.Thread(target=self.accept_connections, daemon=True).start()
+        listener = socket.create_server(("127.0.0.1", self.port), backlog=BACKLOG)
+        stopping = threading.Event()
+        # A thread for each of thousands of connections would spend a core on the interpreter's lock once the machine is busy.
+        thread = threading.Thread(target=asyncio.run, args=[self.serve(listener, stopping)], daemon=True)
+        thread.start()
+        lab.callback(thread.join)
+        lab.callback(stopping.set)
 
-    def accept_connections(self) -> None:
-        with contextlib.suppress(OSError):
+    async def serve(self, listener: socket.socket, stopping: threading.Event) -> None:
+        server = await asyncio.start_server(self.answer_requests, sock=listener, backlog=BACKLOG)
+        await asyncio.to_thread(stopping.wait)
+        server.close()
+
+    async def answer_requests(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError, asyncio.IncompleteReadError):
             while True:
-                threading.Thread(target=self.answer_requests, args=[self.listener.accept()[0]], daemon=True).start()
-
-    def answer_requests(self, connection: socket.socket) -> None:
-        with connection, connection.makefile("rb") as reader, contextlib.suppress(ConnectionError):
-            for line in reader:
-                if line.startswith(b"GET /"):
-                    number = int(line.split()[1].removeprefix(b"/"))
-                    body = self.pages[number].render(time.time() * 1000)
-                    connection.sendall(RESPONSE % (len(body), body))
-                    self.scrapes[number] += 1
+                request = await reader.readuntil(b"\r\n\r\n")
+                number = int(request.split()[1].removeprefix(b"/"))
+                body = self.pages[number].render(time.time() * 1000)
+                writer.write(RESPONSE % (len(body), body))
+                # An idle connection must not keep its page.
+                del body
+                await writer.drain()
+                self.scrapes[number] += 1
 
     def make_config(self) -> dict[str, object]:
         """Returns a prometheus.yml that scrapes all targets."""
