@@ -24,7 +24,7 @@ impl AlertStateCopy {
     pub(crate) async fn follow(&self, session: &ClusterSession) -> Infallible {
         self.is_followed.store(true, Ordering::Relaxed);
         loop {
-            session.follow_alerts(&self.known).await;
+            session.follow_rule_alerts(&self.known).await;
         }
     }
 
@@ -45,7 +45,7 @@ impl AlertStateCopy {
         }
         let known = watch::Sender::default();
         tokio::select! {
-            () = session.follow_alerts(&known) => None,
+            () = session.follow_rule_alerts(&known) => None,
             state = wait_for_first(&known) => state,
         }
     }

@@ -12,6 +12,7 @@ mod former_copies;
 mod moved;
 mod namesakes;
 mod takeover;
+mod waiting_move;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -23,6 +24,7 @@ use cluster::{ClusterLevel, StateError};
 use config::rules::AlertingRule;
 use futures::{StreamExt, TryStreamExt};
 use model::{Epoch, LabelSet, TimestampMs};
+use parking_lot::Mutex;
 use service::{ServiceContext, WorkSize};
 use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use storage::MemoryPool;
@@ -31,7 +33,7 @@ use tracing::warn;
 pub(crate) use self::moved::FormerRules;
 pub(crate) use self::namesakes::match_stored_ids;
 use self::namesakes::{KnownLinks, make_id, match_ids};
-pub(crate) use self::takeover::{StoredRule, load_in_parts};
+pub(crate) use self::takeover::{PART_ALERTS_MAX, StoredRule, load_in_parts};
 use crate::expand::{TemplateExpander, generator_url, view_parameters};
 use crate::gaps::DataGaps;
 use crate::group::memory::TextMemory;
@@ -39,6 +41,7 @@ use crate::load::LoadedGroup;
 use crate::metrics::AlertMetrics;
 use crate::notices::{GroupNotices, HeldNotices, SharedMemory};
 use crate::query::{LiveQueriers, QuerySample};
+use crate::status::AlertCounts;
 use crate::{AlertSettings, RulerError};
 
 /// How often the last slots of rules with alerts are committed to the alert state, if nothing else changed.
@@ -85,6 +88,8 @@ pub(crate) struct HeldAlerts {
     is_in_state: bool,
     /// The rules whose alerts were looked for in former groups with that epoch.
     checked_for_copies: BTreeSet<RuleId>,
+    /// For each rule that has lacked memory with that epoch, how many alerts it keeps alive in a former group.
+    waiting_moves: BTreeMap<RuleId, Arc<Mutex<AlertCounts>>>,
 }
 
 /// A rule's alerts after an evaluation.
@@ -264,7 +269,7 @@ impl GroupAlerts {
         let found = expander.expand(result, queriers).await?;
         // A rule that is new in this group may have come from another one.
         if memory.lock().evaluated_ms().is_none() {
-            self.adopt_moved(id, make_id(rule, 0), &memory, &found).await;
+            self.adopt_moved(id, make_id(rule, 0), &memory, &found, text_memory).await?;
         }
         if let Some(gap) = self.gaps.last() {
             memory.lock().note_gap(gap);

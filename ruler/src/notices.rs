@@ -82,7 +82,7 @@ impl GroupNotices {
         self.send(rule, notices, SendRight::Holder { membership, lease }).await;
     }
 
-    async fn send(&self, rule: &AlertingRule, notices: Vec<AlertNotice>, right: SendRight) {
+    pub(crate) async fn send(&self, rule: &AlertingRule, notices: Vec<AlertNotice>, right: SendRight) {
         if notices.is_empty() {
             return;
         }

@@ -13,7 +13,7 @@ use model::TimestampMs;
 use proto::control::AlarmCause;
 use session::{ClusterAlarms, ClusterSession};
 
-use crate::alerting::match_stored_ids;
+use crate::alerting::{PART_ALERTS_MAX, match_stored_ids};
 use crate::groups::GroupWorkers;
 use crate::peers::ask_others;
 use crate::senders::SendRight;
@@ -111,6 +111,7 @@ async fn send_alarms(groups: &GroupWorkers, alarms: &mut ClusterAlarms, causes: 
 /// Sends the firing alerts of the configured rules as the alert state last had them, except heartbeats.
 async fn resend_firing_alerts(groups: &GroupWorkers, state: &AlertingState) {
     let labels = groups.alert_settings().labels_in(&groups.ports.session.state());
+    let senders = &groups.ports.senders;
     let ends_at_ms = TimestampMs::now() + VALID_MS;
     for (group, _) in groups.with_rules() {
         let Some(group_state) = state.group(&group.lease()) else { continue };
@@ -119,15 +120,19 @@ async fn resend_firing_alerts(groups: &GroupWorkers, state: &AlertingState) {
             else {
                 continue;
             };
-            let notices =
-                rule.alerts.iter().filter_map(|(labels, stored)| rule.notice(labels, stored, ends_at_ms));
-            // The notice of a resolved alert has its own end.
-            let firing = notices.filter(|notice| notice.ends_at_ms == ends_at_ms).collect();
-            groups
-                .ports
-                .senders
-                .send(firing, labels.clone(), Arc::clone(&rule.source), SendRight::CutOff)
-                .await;
+            // Queued at once, the alerts of a storm would take much memory, and push each other out.
+            let mut rest = rule.alerts.iter();
+            while rest.len() > 0 {
+                let firing = rest
+                    .by_ref()
+                    .take(PART_ALERTS_MAX)
+                    .filter_map(|(labels, stored)| rule.notice(labels, stored, ends_at_ms))
+                    // The notice of a resolved alert has its own end.
+                    .filter(|notice| notice.ends_at_ms == ends_at_ms)
+                    .collect();
+                senders.send(firing, labels.clone(), Arc::clone(&rule.source), SendRight::CutOff).await;
+                senders.wait_until_drained().await;
+            }
         }
     }
 }

@@ -59,7 +59,11 @@ impl CopyRemoval {
                 && self.memory.strong_count() > 0
                 && !self.former.is_configured(lease)
             {
-                match self.remove_if_free(lease, rule.id).await {
+                match self
+                    .former
+                    .change_if_free(lease, &self.session, |right| self.remove(right, rule.id))
+                    .await
+                {
                     Ok(true) => break,
                     Ok(false) => {}
                     Err(error) => {
@@ -70,17 +74,6 @@ impl CopyRemoval {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
-    }
-
-    /// Returns `false` if a ruler holds the group.
-    async fn remove_if_free(&self, lease: &str, id: RuleId) -> Result<bool, SessionError> {
-        let _permit = self.former.removals.acquire().await.expect("nothing closes the semaphore");
-        if self.session.state().leases.contains_key(lease) {
-            return Ok(false);
-        }
-        let held = self.session.take_lease(lease).await?;
-        let removed = self.remove(GroupRight { group: lease.to_owned(), epoch: held.fence.epoch }, id).await;
-        removed.and(self.session.release_lease(&held.fence).await).map(|()| true)
     }
 
     async fn remove(&self, right: GroupRight, id: RuleId) -> Result<(), SessionError> {

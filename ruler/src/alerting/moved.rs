@@ -3,6 +3,7 @@
 //! No ruler knows whether a rule is gone or has moved, since rulers reload at different times. So:
 //! 1. the ruler that had the rule gives its alerts an end in the alert state, as far off as that of a notice;
 //! 2. a rule that has its first result continues the alerts of rules with its name and labels that this ruler does not know;
+//!    until then, one that lacks memory renews them (`waiting_move`);
 //! 3. it removes their copies from a group that is gone (`former_copies`);
 //! 4. once the end has passed, the first ruler removes the alerts. If it has stopped by then, notifiers still resolve them in time.
 
@@ -24,6 +25,7 @@ use super::namesakes::{FORMER_NAMESAKES_MAX, list_alerting, list_ids, make_id, m
 use super::{GroupAlerts, HeldAlerts, commit_error, load_in_parts};
 use crate::RulerError;
 use crate::alert_copy::AlertStateCopy;
+use crate::group::memory::TextMemory;
 use crate::load::{ConfiguredGroups, LoadedGroup};
 use crate::notices::SharedMemory;
 
@@ -36,7 +38,7 @@ pub(crate) struct FormerRules {
     pub(super) alert_state: Arc<AlertStateCopy>,
     last_read: tokio::sync::Mutex<Option<FormerRead>>,
     /// Has one permit, since several rules may need the lease of the same former group.
-    pub(super) removals: Semaphore,
+    changes: Semaphore,
 }
 
 /// What one copy of the alert state had of former rules.
@@ -51,24 +53,47 @@ struct FormerRead {
 pub(super) struct FormerRule {
     pub(super) lease: String,
     pub(super) id: RuleId,
-    state: RuleAlertState,
+    pub(super) state: RuleAlertState,
     /// When its group was last heard of.
-    touched_ms: TimestampMs,
+    pub(super) touched_ms: TimestampMs,
+}
+
+impl FormerRule {
+    /// Returns whether it had the expression that a rule's link has.
+    pub(super) fn has_expression_of(&self, link: &str) -> bool {
+        expression_of(link).is_some_and(|own| expression_of(&self.state.source) == Some(own))
+    }
 }
 
 impl FormerRules {
     pub(crate) fn new(configured: ConfiguredGroups, alert_state: Arc<AlertStateCopy>) -> Self {
-        Self {
-            configured,
-            alert_state,
-            last_read: tokio::sync::Mutex::default(),
-            removals: Semaphore::new(1),
-        }
+        Self { configured, alert_state, last_read: tokio::sync::Mutex::default(), changes: Semaphore::new(1) }
     }
 
     /// Returns whether this ruler has a group with rules under the name of a lease.
     pub(super) fn is_configured(&self, lease: &str) -> bool {
         self.configured.get().iter().any(|group| group.lease() == lease && !group.rules.is_empty())
+    }
+
+    /// Changes a former group under its lease. Returns `false` if a ruler holds the group.
+    pub(super) async fn change_if_free<F: Future<Output = Result<(), SessionError>>>(
+        &self,
+        lease: &str,
+        session: &ClusterSession,
+        change: impl FnOnce(GroupRight) -> F,
+    ) -> Result<bool, SessionError> {
+        let _permit = self.changes.acquire().await.expect("nothing closes the semaphore");
+        if session.state().leases.contains_key(lease) {
+            return Ok(false);
+        }
+        let held = session.take_lease(lease).await?;
+        let changed = change(GroupRight { group: lease.to_owned(), epoch: held.fence.epoch }).await;
+        changed.and(session.release_lease(&held.fence).await).map(|()| true)
+    }
+
+    /// Makes the next [`FormerRules::find`] read the alert state again.
+    pub(super) async fn forget_read(&self) {
+        *self.last_read.lock().await = None;
     }
 
     /// Returns the former rules whose namesakes have `name` as their first id.
@@ -149,9 +174,10 @@ impl GroupAlerts {
         name: RuleId,
         memory: &SharedMemory,
         found: &[FoundAlert],
-    ) {
+        text_memory: &TextMemory,
+    ) -> Result<(), RulerError> {
         if !self.held.is_in_state {
-            return;
+            return Ok(());
         }
         for former in self.former.find(name, &self.session).await {
             let now_ms = TimestampMs::now();
@@ -159,9 +185,10 @@ impl GroupAlerts {
                 continue;
             }
             // The other rule may only share the name, or be another tenant's. Then only alerts that this one has found are its own.
-            let source = self.link_to(id);
-            let is_same_rule = self.group.owner.is_none()
-                && expression_of(&source).is_some_and(|own| expression_of(&former.state.source) == Some(own));
+            let is_same_rule = self.group.owner.is_none() && former.has_expression_of(&self.link_to(id));
+            if is_same_rule {
+                text_memory.reserve_adopted(&former.state, found.len())?;
+            }
             let present: HashSet<&LabelSet> = found.iter().map(|alert| &alert.labels).collect();
             let mut memory = memory.lock();
             memory.adopt(&former.state, now_ms, |labels| is_same_rule || present.contains(labels));
@@ -169,6 +196,7 @@ impl GroupAlerts {
                 memory.note_gap(gap);
             }
         }
+        Ok(())
     }
 
     /// Gives the alerts of removed rules an end; the next commit of slots updates the alert state.
@@ -206,7 +234,10 @@ impl GroupAlerts {
                     let command = AlertCommand::Change { right: self.right(), rules: vec![change] };
                     self.session.change_alerts(&command).await.map_err(commit_error)?;
                 }
-                None => drop(self.held.memories.remove(&id)),
+                None => {
+                    self.held.memories.remove(&id);
+                    self.held.waiting_moves.remove(&id);
+                }
             }
         }
         Ok(())

@@ -19,7 +19,7 @@ const ALERT_BYTES: usize = 1000;
 /// The alert has its labels, and so do its two series.
 const LABEL_COPIES: usize = 3;
 /// How many stored alerts are decoded at a time without a reservation.
-const PART_ALERTS_MAX: usize = 256;
+pub(crate) const PART_ALERTS_MAX: usize = 256;
 
 /// The alerts of a rule that are not loaded yet. No other ruler changes them while the lease lasts.
 pub(crate) struct StoredRule {
@@ -50,6 +50,17 @@ pub(crate) fn load_in_parts(state: &RuleAlertState) -> impl Iterator<Item = Rule
         let part = RuleAlertState { alerts, source: Arc::clone(&state.source), ..*state };
         (!part.alerts.is_empty()).then(|| RuleMemory::from_state(&part))
     })
+}
+
+pub(super) fn count_alerts(state: &RuleAlertState) -> AlertCounts {
+    let mut counts = AlertCounts::default();
+    for part in load_in_parts(state) {
+        for (_, alert) in part.active() {
+            counts.firing += u64::from(alert.stage.state() == AlertState::Firing);
+            counts.pending += u64::from(alert.stage.state() == AlertState::Pending);
+        }
+    }
+    counts
 }
 
 impl GroupAlerts {
@@ -84,17 +95,11 @@ impl GroupAlerts {
 
     /// Counts the alerts of the rule at an index that wait for memory.
     pub(crate) fn count_unloaded(&self, index: usize) -> AlertCounts {
-        let mut counts = AlertCounts::default();
-        let Some(rule) = self.rule_ids.get(&index).and_then(|id| self.held.stored.get(id)) else {
-            return counts;
-        };
-        for part in load_in_parts(&rule.state) {
-            for (_, alert) in part.active() {
-                counts.firing += u64::from(alert.stage.state() == AlertState::Firing);
-                counts.pending += u64::from(alert.stage.state() == AlertState::Pending);
-            }
+        let Some(id) = self.rule_ids.get(&index) else { return AlertCounts::default() };
+        match self.held.stored.get(id) {
+            Some(rule) => count_alerts(&rule.state),
+            None => self.held.waiting_moves.get(id).map(|counts| *counts.lock()).unwrap_or_default(),
         }
-        counts
     }
 
     fn load(&mut self, id: RuleId, pool: &Arc<MemoryPool>) -> Result<Vec<LabelSet>, RulerError> {

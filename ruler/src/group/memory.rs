@@ -3,12 +3,13 @@
 //! What a rule remembers between evaluations counts by the allocator's figure. A rule that grows reserves its new state as well, so it is
 //! refused while there is still room to evaluate the rules that have not grown.
 
-use alerts::FoundAlert;
+use alerts::{FoundAlert, RuleAlertState};
 use config::rules::RuleConfig;
 use model::SampleValue;
 use parking_lot::Mutex;
 use storage::{MemoryError, MemoryReservation};
 
+use crate::RulerError;
 use crate::query::QuerySample;
 
 /// The memory for one series: bytes, and copies of its labels, annotations and histogram.
@@ -37,6 +38,15 @@ pub(crate) struct TextMemory {
 impl TextMemory {
     pub(crate) fn new(reservation: MemoryReservation, written_series: usize) -> Self {
         Self { reservation: Mutex::new(reservation), known_alerts: written_series / SERIES_PER_ALERT }
+    }
+
+    /// Reserves the state of the alerts that a moved rule continues, beyond the `found` ones of its result.
+    pub(crate) fn reserve_adopted(&self, former: &RuleAlertState, found: usize) -> Result<(), RulerError> {
+        let further =
+            former.alerts.iter().skip(found).map(|(labels, stored)| labels.as_bytes().len() + stored.len());
+        let bytes: usize = further.map(|bytes| ALERTING_STATE.bytes + ALERTING_STATE.copies * bytes).sum();
+        let reserved = self.reservation.lock().grow(bytes as u64);
+        reserved.map_err(|source| RulerError::TakeoverMemory { alerts: former.alerts.len(), source })
     }
 
     /// Reserves the further copies of the alert that was just made from the sample at a position of the result.

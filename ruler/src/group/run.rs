@@ -96,6 +96,10 @@ impl GroupEvaluator {
                         writes.push((progress, write));
                     }
                     Err(RulerError::Deposed) => return Err(GroupLost),
+                    Err(error @ (RulerError::Memory { .. } | RulerError::TakeoverMemory { .. })) => {
+                        self.keep_alerts(progress.index, membership);
+                        self.finish_rule(progress, Err(error), slot_ms, totals);
+                    }
                     Err(error) => self.finish_rule(progress, Err(error), slot_ms, totals),
                 }
                 if waiting_series < WAITING_SERIES_MAX && Instant::now() < write_deadline {
@@ -106,6 +110,12 @@ impl GroupEvaluator {
             self.store_together(writes, slot_ms, totals).await;
         }
         Ok(())
+    }
+
+    /// Keeps and shows the alerts of a rule that lacks memory. After a takeover or a move, no evaluation has done so yet.
+    fn keep_alerts(&mut self, index: usize, membership: LiveMembership) {
+        self.alerts.keep_moved_alerts(index, membership);
+        self.status.note_all_alerts(index, self.alerts.list_active(index), self.alerts.count_unloaded(index));
     }
 
     fn check_membership(&self, membership: LiveMembership) -> Result<(), GroupLost> {
@@ -243,14 +253,6 @@ impl GroupEvaluator {
             // A rule at a limit has run to its end, so `open_series` has all its series.
             Ok(series) | Err(RulerError::SeriesRefused { series, .. }) => totals.samples += series,
             Err(_) => totals.failed.push(index),
-        }
-        // The alerts that it was taken over with keep firing, and no evaluation has listed them yet.
-        if matches!(result, Err(RulerError::Memory { .. } | RulerError::TakeoverMemory { .. })) {
-            self.status.note_all_alerts(
-                index,
-                self.alerts.list_active(index),
-                self.alerts.count_unloaded(index),
-            );
         }
         let is_recording = matches!(self.group.rules[index], RuleConfig::Recording(_));
         totals.has_hole |= is_recording && result.as_ref().is_err_and(RulerError::is_temporary);

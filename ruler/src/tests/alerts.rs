@@ -285,6 +285,32 @@ async fn a_rule_whose_alerts_do_not_fit_after_a_takeover_fails_alone_and_keeps_t
 }
 
 #[tokio::test]
+async fn a_renamed_group_keeps_its_alerts_while_their_rule_has_no_memory() {
+    let (mut bench, active_at_ms, other_work) = leave_a_storm().await;
+    bench.alerts.times.resend_delay_ms = 1000;
+    let mut notified = bench.add_alertmanager().await;
+    let (context, ruler) = bench.start("r1").await;
+    let rule = || ruler.groups().remove(0).rules.remove(0);
+    until(|| rule().health == RuleHealth::Bad).await;
+    bench.replace(&ruler, &ONE_ALERT.replace("name: g", "name: renamed"));
+    // Six renewals take longer than the former group would have stayed.
+    let mut ends = BTreeSet::new();
+    until(|| rule().last_error.contains("no memory for") && rule().unloaded.firing == STORM_ALERTS as u64)
+        .await;
+    while notified.try_recv().is_ok() {}
+    while ends.len() < 6 {
+        let alerts = notified.recv().await.expect("the Alertmanager runs");
+        let last = alerts.iter().filter(|alert| alert["labels"]["instance"] == "299");
+        ends.extend(last.map(|alert| alert["endsAt"].to_string()));
+    }
+
+    drop(other_work);
+    until(|| rule().health == RuleHealth::Good).await;
+    assert_eq!(active_at(&ruler), active_at_ms);
+    stop(context).await;
+}
+
+#[tokio::test]
 async fn alerts_that_never_fit_end_with_their_rule_or_group() {
     for (rules, remaining) in
         [(format!("groups:\n- name: g\n  rules:\n{SMALL_RULE}"), 1), ("groups: []".into(), 0)]

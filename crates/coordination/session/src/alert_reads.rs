@@ -16,14 +16,7 @@ impl ClusterSession {
         group: &str,
         known: &AlertingState,
     ) -> Result<GroupAlertState, SessionError> {
-        let known = known.group(group).unwrap_or_default();
-        let share = |mut command: AlertCommand| {
-            if let AlertCommand::Change { rules, .. } = &mut command {
-                rules.iter_mut().for_each(|change| share_alerts(change, &known));
-            }
-            Some(command)
-        };
-        self.client.read_alerts(&self.state(), group, share).await
+        self.client.read_alerts(&self.state(), group, |command| Some(share_alerts(command, known))).await
     }
 
     /// Reads only a rule group's progress and when it was last heard of. Both are sent before its alerts.
@@ -36,7 +29,17 @@ impl ClusterSession {
     }
 }
 
-fn share_alerts(change: &mut RuleChange, known: &GroupAlertState) {
+/// Lets the alerts of a command share their memory with equal ones in `known`.
+pub(crate) fn share_alerts(mut command: AlertCommand, known: &AlertingState) -> AlertCommand {
+    if let AlertCommand::Change { right, rules } = &mut command
+        && let Some(group) = known.group(&right.group)
+    {
+        rules.iter_mut().for_each(|change| share_within_rule(change, &group));
+    }
+    command
+}
+
+fn share_within_rule(change: &mut RuleChange, known: &GroupAlertState) {
     let Some(rule) = known.rules().get(&change.rule) else { return };
     for (labels, stored) in &mut change.put {
         if let Some((known_labels, known_stored)) = rule.alerts.get_key_value(labels)

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use alertmanager_state::AlertmanagerState;
 use alerts::{AlertCommand, AlertingState, GroupAlertState};
 
+use crate::alert_reads::share_alerts;
+
 /// Both states. Clones share everything.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlertStates {
@@ -39,6 +41,15 @@ impl AlertStates {
     /// # Errors
     /// If the bytes are malformed, or the command does not fit these states.
     pub fn apply(&mut self, command: &[u8]) -> Result<(), AlertCommandError> {
+        self.apply_sharing(command, &AlertingState::default())
+    }
+
+    /// As [`AlertStates::apply`]. Alerts of rules that `known` has too share their memory with it.
+    pub(crate) fn apply_sharing(
+        &mut self,
+        command: &[u8],
+        known: &AlertingState,
+    ) -> Result<(), AlertCommandError> {
         use AlertCommandError::{Malformed, Refused};
         if command.first() == Some(&alertmanager_state::VERSION) {
             let command = alertmanager_state::AlertmanagerCommand::decode(command)
@@ -47,7 +58,7 @@ impl AlertStates {
             return applied.map(drop).map_err(|error| Refused(error.into()));
         }
         let command = AlertCommand::decode(command).map_err(|error| Malformed(error.into()))?;
-        self.rules.apply(command).map_err(|error| Refused(error.into()))
+        self.rules.apply(share_alerts(command, known)).map_err(|error| Refused(error.into()))
     }
 
     /// Returns commands that build an equal state from an empty one, generated lazily.

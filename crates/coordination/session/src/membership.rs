@@ -21,7 +21,7 @@ use crate::causes::{AlarmCheck, AlarmMetrics, OwnCauses};
 use crate::control_client::ControlClient;
 use crate::follow::follow;
 use crate::freshness::StateFreshness;
-use crate::notifications;
+use crate::notifications::{self, FollowedPart};
 use crate::pins::{VersionPin, VersionPins};
 use crate::{KnownAlerts, PeerPaths, SessionError, SessionMetrics};
 
@@ -349,7 +349,12 @@ impl ClusterSession {
 
     /// Maintains a copy of the alert state and of the notifiers' state, until the future is dropped.
     pub async fn follow_alerts(&self, known: &watch::Sender<KnownAlerts>) {
-        notifications::follow(self, known).await;
+        notifications::follow(self, known, FollowedPart::Both).await;
+    }
+
+    /// As [`ClusterSession::follow_alerts`], but the notifiers' state stays empty.
+    pub async fn follow_rule_alerts(&self, known: &watch::Sender<KnownAlerts>) {
+        notifications::follow(self, known, FollowedPart::Rules).await;
     }
 
     /// Leaves the cluster. Best effort: otherwise the membership expires.

@@ -42,13 +42,20 @@ pub struct KnownAlerts {
     pub states: AlertStates,
 }
 
+/// Which of the two states a copy keeps.
+#[derive(Clone, Copy)]
+pub(crate) enum FollowedPart {
+    Both,
+    Rules,
+}
+
 /// Follows until it is dropped. The copy never goes back in time, except when the cluster is restored from its bucket.
-pub(crate) async fn follow(session: &ClusterSession, known: &watch::Sender<KnownAlerts>) {
+pub(crate) async fn follow(session: &ClusterSession, known: &watch::Sender<KnownAlerts>, part: FollowedPart) {
     let mut states = session.watch();
     loop {
         let recoveries = states.borrow().recoveries();
         tokio::select! {
-            () = follow_log(session, known) => {}
+            () = follow_log(session, known, part) => {}
             _ = states.wait_for(|state| state.recoveries() > recoveries) => {}
         }
         // The new log begins at index 1, and would seem to lag behind the lost one.
@@ -57,7 +64,7 @@ pub(crate) async fn follow(session: &ClusterSession, known: &watch::Sender<Known
 }
 
 /// Follows one log. Runs until it is dropped.
-async fn follow_log(session: &ClusterSession, known: &watch::Sender<KnownAlerts>) {
+async fn follow_log(session: &ClusterSession, known: &watch::Sender<KnownAlerts>, part: FollowedPart) {
     let mut sources = session.source.subscribe();
     let mut last_error = String::new();
     loop {
@@ -68,7 +75,7 @@ async fn follow_log(session: &ClusterSession, known: &watch::Sender<KnownAlerts>
         let ended = tokio::select! {
             biased;
             _ = sources.changed() => continue,
-            ended = follow_one(session.connector(), &address, known) => ended,
+            ended = follow_one(session.connector(), &address, known, part) => ended,
         };
         match ended.map_err(|error| error.to_string()) {
             Ok(()) => debug!(address, "alert stream ended"),
@@ -86,6 +93,7 @@ async fn follow_one(
     connector: &Connector,
     address: &str,
     known: &watch::Sender<KnownAlerts>,
+    part: FollowedPart,
 ) -> Result<(), AlertStreamError> {
     let channel = connector.channel(address)?;
     let mut client = NotificationsClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -95,7 +103,14 @@ async fn follow_one(
         let next = tokio::time::timeout(SILENCE_MAX, stream.message()).await;
         let next = next.map_err(|_| AlertStreamError::Timeout)?.map_err(AlertStreamError::Status)?;
         let Some(event) = next else { return Ok(()) };
-        event.commands.iter().try_for_each(|command| states.apply(command))?;
+        for command in &event.commands {
+            match part {
+                FollowedPart::Both => states.apply(command)?,
+                FollowedPart::Rules if command.first() == Some(&alertmanager_state::VERSION) => {}
+                // A new stream begins with all alerts, while the former copy is still in use.
+                FollowedPart::Rules => states.apply_sharing(command, &known.borrow().states.rules)?,
+            }
+        }
         let index = known.borrow().index;
         if event.index == 0 || (event.index == index && event.commands.is_empty()) {
             continue;
