@@ -58,7 +58,7 @@ async fn a_standby_that_retries_all_through_a_recovery_does_not_fill_the_same_ti
     let send = async |replica: &str, sample: (i64, f64)| {
         let written =
             [series("requests_total", &[("__replica__", replica), ("cluster", "eu")], vec![sample])];
-        writer.write(&written).await.map_err(|error| format!("{error:?}"))
+        writer.write(&written).await
     };
     let at_ms = now_ms();
     send("a", (at_ms, 1.0)).await.expect("it is elected");
@@ -66,13 +66,25 @@ async fn a_standby_that_retries_all_through_a_recovery_does_not_fill_the_same_ti
     lost.stop().await;
     fs::remove_dir_all(dir.path().join("data/ingester")).expect("nothing runs there");
 
-    let retry = until("the standby's push", async || send("b", (at_ms - 1000, 2.0)).await);
+    // With several queues and no pause, some request is on its way at the moment when the state is restored.
+    let queue = async |_| {
+        until("the standby's push", async || {
+            for _ in 0..100 {
+                drop(send("b", (at_ms - 1000, 2.0)).await);
+            }
+            send("b", (at_ms - 1000, 2.0)).await
+        })
+        .await;
+    };
+    let retry = futures::future::join_all((0..4).map(queue));
     let approve = async {
         until("the wait for an approval", async || {
             let (_, text) = lost.api().get("/-/ready").await?;
             if text.contains("norn recover bucket") { Ok(()) } else { Err(text) }
         })
         .await;
+        let refusal = send("b", (at_ms - 1000, 2.0)).await.expect_err("there is no cluster yet");
+        assert!(refusal.starts_with("503"), "a sender must keep its samples: {refusal}");
         recover_bucket(dir.path(), &["--objstore.dir=data/objects", "--yes"]).await.expect("it is lost");
     };
     let (recovered, _, ()) = tokio::join!(NornProcess::standalone(dir.path(), port, &flags), retry, approve);
