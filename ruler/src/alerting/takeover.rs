@@ -18,6 +18,8 @@ use crate::status::AlertCounts;
 const ALERT_BYTES: usize = 1000;
 /// The alert has its labels, and so do its two series.
 const LABEL_COPIES: usize = 3;
+/// Sending the alerts and ending them are never refused, so there must be room for a second copy of their texts.
+const TEXT_COPIES: usize = 2;
 /// How many stored alerts are decoded at a time without a reservation.
 pub(crate) const PART_ALERTS_MAX: usize = 256;
 
@@ -35,7 +37,8 @@ impl StoredRule {
     pub(super) fn new(state: RuleAlertState, gap: Option<TimeRange>) -> Self {
         let mut loaded_bytes = 0;
         for (labels, stored) in &state.alerts {
-            loaded_bytes += (ALERT_BYTES + LABEL_COPIES * labels.as_bytes().len() + stored.len()) as u64;
+            loaded_bytes +=
+                (ALERT_BYTES + LABEL_COPIES * labels.as_bytes().len() + TEXT_COPIES * stored.len()) as u64;
         }
         Self { state, gap, loaded_bytes, expires_at_ms: OnceLock::new() }
     }
