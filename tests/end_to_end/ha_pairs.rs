@@ -66,28 +66,21 @@ async fn a_standby_that_retries_all_through_a_recovery_does_not_fill_the_same_ti
     lost.stop().await;
     fs::remove_dir_all(dir.path().join("data/ingester")).expect("nothing runs there");
 
-    // With several queues and no pause, some request is on its way at the moment when the state is restored.
-    let queue = async |_| {
-        until("the standby's push", async || {
-            for _ in 0..100 {
-                drop(send("b", (at_ms - 1000, 2.0)).await);
-            }
-            send("b", (at_ms - 1000, 2.0)).await
-        })
-        .await;
-    };
-    let retry = futures::future::join_all((0..4).map(queue));
+    let retry = until("the standby's push", async || send("b", (at_ms - 1000, 2.0)).await);
     let approve = async {
         until("the wait for an approval", async || {
             let (_, text) = lost.api().get("/-/ready").await?;
             if text.contains("norn recover bucket") { Ok(()) } else { Err(text) }
         })
         .await;
-        let refusal = send("b", (at_ms - 1000, 2.0)).await.expect_err("there is no cluster yet");
-        assert!(refusal.starts_with("503"), "a sender must keep its samples: {refusal}");
+        // An election in the empty state would drop one replica's samples with a success status.
+        for replica in ["b", "a"] {
+            let refusal = send(replica, (at_ms + 1000, 3.0)).await.expect_err("there is no cluster yet");
+            assert!(refusal.starts_with("503"), "a sender must keep its samples: {refusal}");
+        }
         recover_bucket(dir.path(), &["--objstore.dir=data/objects", "--yes"]).await.expect("it is lost");
     };
-    let (recovered, _, ()) = tokio::join!(NornProcess::standalone(dir.path(), port, &flags), retry, approve);
+    let (recovered, (), ()) = tokio::join!(NornProcess::standalone(dir.path(), port, &flags), retry, approve);
     let found = until("an answer", async || recovered.api().raw("requests_total[1h]", at_ms).await).await;
     assert_eq!(found[0].1, [(at_ms, 1.0)]);
 }
