@@ -231,7 +231,7 @@ impl AlertSenders {
         // Right after a start or a reload, having no Alertmanager only means that none is known yet.
         if current.senders.is_empty() && (current.endpoints.is_waiting || !self.is_settled(&current)) {
             for message in messages {
-                let dropped = current.waiting.put(message, self.capacity);
+                let dropped = current.waiting.put(message, self.capacity, TimestampMs::now());
                 self.metrics.count_dropped_early(dropped as u64);
             }
             return;

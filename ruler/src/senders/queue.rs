@@ -1,8 +1,8 @@
 //! The queue of one Alertmanager: the newest state of each alert. Pure.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use model::LabelSet;
+use model::{LabelSet, TimestampMs};
 
 use super::message::AlertMessage;
 
@@ -11,6 +11,8 @@ use super::message::AlertMessage;
 pub(super) struct AlertQueue {
     by_labels: HashMap<LabelSet, QueueEntry>,
     order: BTreeMap<u64, LabelSet>,
+    /// The positions of the alerts that had ended when they were queued.
+    resolved: BTreeSet<u64>,
     last_version: u64,
 }
 
@@ -36,24 +38,26 @@ impl AlertQueue {
         self.order.len()
     }
 
-    /// Puts a message in; returns how many others it pushed out, the oldest first, so that at most `capacity` wait.
-    pub(super) fn put(&mut self, message: AlertMessage, capacity: usize) -> usize {
+    /// Puts a message in; returns how many it pushed out, so that at most `capacity` wait.
+    ///
+    /// The oldest resolved alert goes first, and then the oldest firing one: without its message, an alert expires by itself.
+    pub(super) fn put(&mut self, message: AlertMessage, capacity: usize, now_ms: TimestampMs) -> usize {
         self.last_version += 1;
         let version = self.last_version;
-        if let Some(entry) = self.by_labels.get_mut(&message.labels) {
-            entry.version = version;
-            entry.message = message;
-            return 0;
+        let position = self.by_labels.get(&message.labels).map_or(version, |entry| entry.position);
+        if message.ends_at_ms <= now_ms {
+            self.resolved.insert(position);
+        } else {
+            self.resolved.remove(&position);
         }
-        let labels = message.labels.clone();
-        self.order.insert(version, labels.clone());
-        self.by_labels.insert(labels, QueueEntry { position: version, version, message });
+        self.order.insert(position, message.labels.clone());
+        self.by_labels.insert(message.labels.clone(), QueueEntry { position, version, message });
         let mut pushed_out = 0;
-        while self.order.len() > capacity.max(1) {
-            if let Some((_, labels)) = self.order.pop_first() {
-                self.by_labels.remove(&labels);
-                pushed_out += 1;
-            }
+        while self.order.len() > capacity.max(1)
+            && let Some(&first) = self.resolved.first().or_else(|| self.order.keys().next())
+        {
+            self.remove(first);
+            pushed_out += 1;
         }
         pushed_out
     }
@@ -80,9 +84,7 @@ impl AlertQueue {
             }
         }
         for position in &outdated {
-            if let Some(labels) = self.order.remove(position) {
-                self.by_labels.remove(&labels);
-            }
+            self.remove(*position);
         }
         (batch, outdated.len())
     }
@@ -92,9 +94,15 @@ impl AlertQueue {
         for (message, version) in batch.messages.iter().zip(&batch.versions) {
             if let Some(entry) = self.by_labels.get(&message.labels).filter(|entry| entry.version == *version)
             {
-                self.order.remove(&entry.position);
-                self.by_labels.remove(&message.labels);
+                self.remove(entry.position);
             }
+        }
+    }
+
+    fn remove(&mut self, position: u64) {
+        self.resolved.remove(&position);
+        if let Some(labels) = self.order.remove(&position) {
+            self.by_labels.remove(&labels);
         }
     }
 
@@ -107,8 +115,6 @@ impl AlertQueue {
 
 #[cfg(test)]
 mod tests {
-    use model::TimestampMs;
-
     use super::*;
 
     fn message(name: &str, ends_at_ms: i64) -> AlertMessage {
@@ -124,10 +130,10 @@ mod tests {
     fn the_newest_state_of_an_alert_keeps_its_place() {
         let mut queue = AlertQueue::default();
         for (name, ends_at_ms) in [("x", 1), ("y", 2), ("x", 3)] {
-            assert_eq!(queue.put(message(name, ends_at_ms), 2), 0);
+            assert_eq!(queue.put(message(name, ends_at_ms), 2, TimestampMs::ZERO), 0);
         }
         assert_eq!(waiting(&mut queue), [("x".to_owned(), 3), ("y".to_owned(), 2)]);
-        assert_eq!(queue.put(message("z", 4), 2), 1, "the oldest goes");
+        assert_eq!(queue.put(message("z", 4), 2, TimestampMs::ZERO), 1, "the oldest goes");
         assert_eq!(waiting(&mut queue), [("y".to_owned(), 2), ("z".to_owned(), 4)]);
         let (batch, outdated) = queue.batch(1, |message| message.ends_at_ms > TimestampMs(2));
         assert_eq!((batch.messages[0].ends_at_ms.0, outdated), (4, 1));
@@ -135,14 +141,25 @@ mod tests {
     }
 
     #[test]
+    fn resolved_alerts_do_not_push_out_firing_ones() {
+        let mut queue = AlertQueue::default();
+        for (name, ends_at_ms, pushed_out) in
+            [("x", 1, 0), ("x", 9, 0), ("y", 1, 0), ("z", 9, 1), ("w", 1, 1)]
+        {
+            assert_eq!(queue.put(message(name, ends_at_ms), 2, TimestampMs(5)), pushed_out);
+        }
+        assert_eq!(waiting(&mut queue), [("x".to_owned(), 9), ("z".to_owned(), 9)]);
+    }
+
+    #[test]
     fn what_changed_while_it_was_sent_is_sent_again() {
         let mut queue = AlertQueue::default();
         for name in ["x", "y", "z"] {
-            queue.put(message(name, 1), 9);
+            queue.put(message(name, 1), 9, TimestampMs::ZERO);
         }
         let (batch, _) = queue.batch(2, |_| true);
         assert_eq!((batch.messages.len(), queue.len()), (2, 3), "a failure loses nothing");
-        queue.put(message("x", 2), 9);
+        queue.put(message("x", 2), 9, TimestampMs::ZERO);
         queue.remove_sent(&batch);
         assert_eq!(waiting(&mut queue), [("x".to_owned(), 2), ("z".to_owned(), 1)]);
         let left: Vec<_> = queue.into_messages().map(|message| message.ends_at_ms).collect();

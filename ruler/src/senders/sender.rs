@@ -79,7 +79,8 @@ impl AlertSender {
     /// Queues alerts; drops the oldest when the queue is full.
     pub(super) fn put(&self, messages: impl IntoIterator<Item = AlertMessage>) {
         let mut queue = self.queue.lock();
-        let dropped: usize = messages.into_iter().map(|message| queue.put(message, self.capacity)).sum();
+        let dropped: usize =
+            messages.into_iter().map(|message| queue.put(message, self.capacity, TimestampMs::now())).sum();
         self.metrics.dropped.inc_by(dropped as u64);
         self.metrics.waiting.set(queue.len() as i64);
         drop(queue);
