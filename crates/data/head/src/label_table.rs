@@ -3,8 +3,11 @@
 //! A symbol stands for one label pair, each copied once however many series have it. Symbols are ranked when all are known,
 //! so that series are sorted by comparing small numbers.
 
+use std::collections::BTreeMap;
+
 use hashbrown::HashMap;
 use model::LabelSet;
+use model::varint::ByteCursor;
 
 use crate::index::HeadIndex;
 
@@ -14,7 +17,7 @@ const KEY_BITS: u32 = u128::BITS;
 const PACKED_MAX: usize = 16;
 /// What [`LabelTable::order`] needs for a series: its sort key, and its position in the result.
 const SORT_SERIES_BYTES: usize = size_of::<(u128, u32)>() + size_of::<u32>();
-/// What a symbol takes besides its text: its end, its entry in the map, and its label set and rank while it is sorted.
+/// What a symbol takes besides its text: its end, its entry in the map, and its sort key and rank while it is sorted.
 const SYMBOL_OVERHEAD_BYTES: usize = 96;
 
 /// The label pairs of the series in a table.
@@ -47,15 +50,22 @@ impl SymbolTable {
 
     /// Returns each symbol's rank in the order of labels, from 1; equal pairs have the same.
     fn ranks(&self) -> Vec<u32> {
-        let mut scratch = Vec::new();
-        let set = |symbol| (LabelSet::from_parts([self.bytes(symbol)], &mut scratch), symbol);
-        let mut sets: Vec<(LabelSet, u32)> = (0..self.ends.len() as u32).map(set).collect();
-        sets.sort_unstable();
-        let mut ranks = vec![0; sets.len()];
+        // Most pairs share a few names, so only values are compared often.
+        let mut by_name: BTreeMap<&[u8], Vec<(&[u8], u32)>> = BTreeMap::new();
+        for symbol in 0..self.ends.len() as u32 {
+            let mut pair = ByteCursor::new(self.bytes(symbol));
+            let name = pair.bytes().expect("a stored pair has a name");
+            let value = pair.bytes().expect("a stored pair has a value");
+            by_name.entry(name).or_default().push((value, symbol));
+        }
+        let mut ranks = vec![0; self.ends.len()];
         let mut rank = 0;
-        for (at, (set, symbol)) in sets.iter().enumerate() {
-            rank += u32::from(at == 0 || sets[at - 1].0 != *set);
-            ranks[*symbol as usize] = rank;
+        for mut values in by_name.into_values() {
+            values.sort_unstable_by_key(|(value, _)| *value);
+            for equal in values.chunk_by(|a, b| a.0 == b.0) {
+                rank += 1;
+                equal.iter().for_each(|(_, symbol)| ranks[*symbol as usize] = rank);
+            }
         }
         ranks
     }
@@ -92,7 +102,7 @@ impl LabelTable {
         self.ends.len()
     }
 
-    /// Returns the most memory that the table takes, which is while it is sorted: that copies the text of its symbols.
+    /// Returns the most memory that the table takes while it is sorted, or while it grows, which copies the text of its symbols.
     pub(crate) fn peak_bytes(&self) -> u64 {
         let SymbolTable { bytes, ends, .. } = &self.symbols;
         let symbols = bytes.capacity() + bytes.len() + ends.len() * SYMBOL_OVERHEAD_BYTES;
@@ -142,7 +152,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_order_is_that_of_label_sets(
-            sets in prop::collection::vec(prop::collection::btree_map("[a-z]", "[ab]{1,2}", 0..20), 0..30),
+            sets in prop::collection::vec(prop::collection::btree_map("[a-z]a?", "[ab]{1,2}", 0..20), 0..30),
             removed in prop::sample::select(vec![false, true]),
         ) {
             let mut index = HeadIndex::default();
