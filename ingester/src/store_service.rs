@@ -53,8 +53,8 @@ const FRAMES_MAX: usize = 4;
 const SERIES_MAX: usize = 5_000_000;
 
 /// The maximum size of the cached label sets of all heads.
-const SELECTION_CACHE_BYTES_MAX: u64 = 64 << 20;
-/// In a small process they take at most one in this many bytes of the memory of queries.
+const SELECTION_CACHE_BYTES_MAX: u64 = 512 << 20;
+/// They also take at most one in this many bytes of the memory of queries.
 const SELECTION_CACHE_SHARE: u64 = 8;
 
 /// The maximum length of each list in a head's cardinality statistics.
