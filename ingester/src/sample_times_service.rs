@@ -7,11 +7,10 @@ use model::TimeRange;
 use proto::selectors::selectors_from_wire;
 use proto::store::recent_samples_server::RecentSamples;
 use proto::store::{Consistency, SeriesTimes, ShardScope, TimesRequest, TimesResponse};
-use storage::ReaderClass;
+use storage::{MemoryReservation, ReaderClass};
 use tonic::{Request, Response, Status};
 
 use crate::store_service::StoreService;
-use crate::store_service::work::{HeadTask, refuse_read};
 
 /// The most times of one series in a response.
 const TIMES_MAX: u32 = 64;
@@ -37,10 +36,11 @@ impl RecentSamples for SampleTimesService {
             only_idle: request.only_idle,
             times_max: request.times_max.min(TIMES_MAX) as usize,
         };
-        let work = move |head: &Head| head.sample_times(&selectors, filter);
-        let found = HeadTask::for_all_samples(&read.head).run(work).await;
-        let found = found.map_err(|error| refuse_read(ReaderClass::Dashboard, &error))?;
+        let list =
+            move |head: &Head, memory: &mut MemoryReservation| head.sample_times(&selectors, filter, memory);
         // Staleness markers depend on this response, so it gives way as late as a rule.
+        let (mut parts, _parts_memory) = self.0.read_main_heads(&[read], ReaderClass::Rule, list).await?;
+        let found = parts.pop().expect("one head was read");
         let sizes = found.iter().map(|series| series.labels.as_bytes().len() + series.times_ms.len());
         let _reservation = self.0.reserve_response(ReaderClass::Rule, sizes)?;
         Ok(Response::new(TimesResponse { series: found.into_iter().map(times_to_wire).collect() }))

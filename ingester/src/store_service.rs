@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use head::SelectionCache;
+use head::{Head, HeadError, SelectionCache};
 use model::{ErrorKind, SeriesCardinality, SeriesExemplars, TimeRange, TimestampMs};
 use promql::{Engine, QueryError};
 use proto::convert::{
@@ -98,6 +98,22 @@ impl StoreService {
         lists::reserve_response(sizes, &self.memory_for(reader)).map_err(|error| refuse_read(reader, &error))
     }
 
+    /// Reads what each main head holds now, regardless of blocks. Returns the results, and the memory that `read` reserved for them.
+    pub(crate) async fn read_main_heads<T: Send + 'static>(
+        &self,
+        reads: &[HeadRead],
+        reader: ReaderClass,
+        read: impl Fn(&Head, &mut MemoryReservation) -> Result<T, HeadError> + Send + Sync + 'static,
+    ) -> Result<(Vec<T>, Vec<MemoryReservation>), Status> {
+        let memory = self.memory_for(reader);
+        let tasks = reads.iter().map(|read| HeadTask::for_all_samples(&read.head)).collect();
+        let parts = run_on_heads(tasks, move |head| {
+            let mut reservation = memory.empty();
+            Ok((read(head, &mut reservation)?, reservation))
+        });
+        Ok(parts.await.map_err(|error| refuse_read(reader, &error))?.into_iter().unzip())
+    }
+
     /// Admits a request for a list.
     async fn begin_listing(&self, request: LabelsRequest) -> Result<HeadListing, Status> {
         let reader = reader_from_wire(request.scope.as_ref());
@@ -139,11 +155,6 @@ fn collect_served(reads: &[HeadRead]) -> Vec<Served> {
 /// Fails if the querier has missed a split that took effect by `end_ms`: its answer would lack the series of the new shard.
 fn check_shard_map(reads: &[HeadRead], end_ms: TimestampMs) -> Result<(), Status> {
     reads.iter().try_for_each(|read| read.check_shard_map(end_ms))
-}
-
-/// Returns tasks for work on what the main heads hold now, regardless of blocks.
-fn main_head_tasks(reads: &[HeadRead]) -> Vec<HeadTask> {
-    reads.iter().map(|read| HeadTask::for_all_samples(&read.head)).collect()
 }
 
 /// Wraps the frames of an evaluation in messages. There is at least one, and the last reports how the heads were read.
@@ -293,12 +304,9 @@ impl Store for StoreService {
         check_shard_map(&reads, TimestampMs::now())?;
         let entries_max = (request.entries_max as usize).min(CARDINALITY_ENTRIES_MAX);
         let mut cardinality = SeriesCardinality::default();
-        let memory = self.memory_for(ReaderClass::Dashboard);
-        let parts = run_on_heads(main_head_tasks(&reads), move |head| {
-            let _reservation = memory.reserve(head.cardinality_bytes())?;
-            Ok(head.cardinality(entries_max))
-        });
-        for part in parts.await.map_err(|error| refuse_read(ReaderClass::Dashboard, &error))? {
+        let count = move |head: &Head, memory: &mut MemoryReservation| head.cardinality(entries_max, memory);
+        let (parts, _parts_memory) = self.read_main_heads(&reads, ReaderClass::Dashboard, count).await?;
+        for part in parts {
             cardinality.merge(part);
         }
         cardinality.metrics.truncate(entries_max);
@@ -349,8 +357,9 @@ impl Store for StoreService {
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let reads = self.admit_reads(request.scope).await?;
         check_shard_map(&reads, range.end)?;
-        let parts = run_on_heads(main_head_tasks(&reads), move |head| Ok(head.exemplars(&selectors, range)));
-        let parts = parts.await.map_err(|error| refuse_read(ReaderClass::Dashboard, &error))?;
+        let list =
+            move |head: &Head, memory: &mut MemoryReservation| head.exemplars(&selectors, range, memory);
+        let (parts, _parts_memory) = self.read_main_heads(&reads, ReaderClass::Dashboard, list).await?;
         let series: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
         // The response is a single message, so it is refused here with a remedy before gRPC refuses it without one.
         let bytes: usize = series.iter().map(estimate_wire_bytes).sum();

@@ -1,15 +1,16 @@
 //! Counts the head's series by label name and value, to show which series use the memory.
 
+use memory::MemoryReservation;
 use model::cardinality::{DistinctValues, LabelCount, NameCount, sort_counts};
 use model::labels::METRIC_NAME;
 use model::{SeriesCardinality, TimeRange};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::Head;
 use crate::index::HeadIndex;
-use crate::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
+use crate::look::{ReadStopped, STEP_ITEMS, SteppedView, ViewInvalidated};
 use crate::series::MemSeries;
 use crate::state::HeadState;
+use crate::{Head, HeadError};
 
 /// How many series are looked at before waiting writers are let in.
 const SLICE_SERIES: u32 = 4096;
@@ -20,9 +21,17 @@ const LABELS_MAX: usize = 10_000;
 
 impl Head {
     /// Counts series, at most `entries_max` metrics and pairs. Linear in series and label pairs; CPU-bound.
-    pub fn cardinality(&self, entries_max: usize) -> SeriesCardinality {
+    ///
+    /// # Errors
+    /// [`HeadError::Memory`] if `memory` cannot grow by the size of the result.
+    pub fn cardinality(
+        &self,
+        entries_max: usize,
+        memory: &mut MemoryReservation,
+    ) -> Result<SeriesCardinality, HeadError> {
+        let _counting_memory = memory.beside(self.cardinality_bytes())?;
         let chunks = self.sum_over_series(MemSeries::chunks);
-        let mut cardinality = self.look(|look| count(look, entries_max));
+        let mut cardinality = self.try_look(|look| count(look, entries_max, memory))?;
         cardinality.chunks = chunks;
         cardinality.labels.sort_unstable_by_key(|label| (label.values.count(), label.name.clone()));
         let mut hashes = 0;
@@ -34,11 +43,11 @@ impl Head {
         }
         cardinality.labels.reverse();
         cardinality.labels.truncate(LABELS_MAX);
-        cardinality
+        Ok(cardinality)
     }
 
     /// Returns about how much memory [`Head::cardinality`] needs while it counts.
-    pub fn cardinality_bytes(&self) -> u64 {
+    fn cardinality_bytes(&self) -> u64 {
         (self.state.read().index.pair_ids_len() * (size_of::<PairCount>() + size_of::<u64>())) as u64
     }
 
@@ -74,7 +83,8 @@ pub(crate) type PairCount = (u64, u32);
 pub(crate) fn count(
     view: &mut impl SteppedView,
     entries_max: usize,
-) -> Result<SeriesCardinality, ViewInvalidated> {
+    memory: &mut MemoryReservation,
+) -> Result<SeriesCardinality, ReadStopped> {
     let HeadState { index, samples, oldest_ms, newest_ms, .. } = view.state();
     let mut out = SeriesCardinality {
         series: index.all().len(),
@@ -87,15 +97,19 @@ pub(crate) fn count(
         let (label, mut pairs) = count_name(view, id)?;
         keep_largest(&mut pairs, entries_max);
         if label.name == METRIC_NAME {
+            memory.grow(measure_names(&view.state().index, &pairs))?;
             out.metrics = named(view, &pairs, |index, pair| index.value(pair).to_owned())?;
         }
         all.append(&mut pairs);
+        memory
+            .grow((size_of::<LabelCount>() + label.name.len() + size_of_val(label.values.hashes())) as u64)?;
         out.labels.push(label);
     }
     keep_largest(&mut all, entries_max);
     let text = |index: &HeadIndex, pair| {
         format!("{}={}", index.name_text(index.name_of_pair(pair)), index.value(pair))
     };
+    memory.grow(measure_names(&view.state().index, &all))?;
     out.pairs = named(view, &all, text)?;
     Ok(out)
 }
@@ -131,6 +145,11 @@ pub(crate) fn keep_largest(pairs: &mut Vec<PairCount>, entries_max: usize) {
         pairs.select_nth_unstable_by_key(entries_max, |(series, _)| std::cmp::Reverse(*series));
         pairs.truncate(entries_max);
     }
+}
+
+/// Returns the memory that [`named`] needs for some pairs.
+fn measure_names(index: &HeadIndex, pairs: &[PairCount]) -> u64 {
+    pairs.iter().map(|(_, pair)| (size_of::<NameCount>() + index.pair_bytes(*pair).len()) as u64).sum()
 }
 
 /// Names pairs; those with the most series come first.

@@ -188,13 +188,20 @@ impl ExemplarStore {
 
     /// Returns the exemplars of a series within a range; `None` when there is none.
     pub(crate) fn for_series(&self, labels: &LabelSet, range: TimeRange) -> Option<SeriesExemplars> {
-        let entry = |at: &u32| self.ring.entries.get(*at as usize);
-        let oldest = entry(&self.by_series.get(labels)?.oldest);
-        let chain = std::iter::successors(oldest, |p| p.next.as_ref().and_then(entry));
-        let exemplars = chain.map(|entry| &entry.exemplar);
-        let exemplars: Vec<_> =
-            exemplars.filter(|exemplar| range.contains(exemplar.time_ms)).map(unmarked_exemplar).collect();
+        let exemplars: Vec<_> = self.find(labels, range).map(unmarked_exemplar).collect();
         (!exemplars.is_empty()).then(|| SeriesExemplars { labels: labels.clone(), exemplars })
+    }
+
+    /// Returns about how much memory [`Self::for_series`] allocates.
+    pub(crate) fn copy_bytes(&self, labels: &LabelSet, range: TimeRange) -> u64 {
+        self.find(labels, range).map(exemplar_bytes).sum::<usize>() as u64
+    }
+
+    fn find(&self, labels: &LabelSet, range: TimeRange) -> impl Iterator<Item = &Exemplar> {
+        let entry = move |at: u32| self.ring.entries.get(at as usize);
+        let oldest = self.by_series.get(labels).and_then(|chain| entry(chain.oldest));
+        let chain = std::iter::successors(oldest, move |slot| slot.next.and_then(entry));
+        chain.map(|slot| &slot.exemplar).filter(move |exemplar| range.contains(exemplar.time_ms))
     }
 
     /// Returns the exemplars alone.
@@ -308,7 +315,9 @@ mod tests {
         );
         let names = ["c", "a", "c"].map(|name| vec![Matcher::equal("__name__", name)]);
         let found = |selectors: &[Vec<Matcher>], range| -> Vec<String> {
-            let found = head.exemplars(selectors, range);
+            let found = head
+                .exemplars(selectors, range, &mut memory::QueryMemory::unlimited().empty())
+                .expect("there is no limit");
             found.iter().map(|series| series.labels.metric_name().to_owned()).collect()
         };
         assert_eq!(found(&names, TimeRange::ALL), ["a", "c"]);

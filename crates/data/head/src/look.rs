@@ -214,7 +214,8 @@ mod tests {
         let head = filled();
         let appends = |head: &Head, pause: usize| append(head, 2, 2 * SERIES + pause..2 * SERIES + pause + 1);
         let mut view = interrupted(&head, &appends);
-        let counted = cardinality::count(&mut view, SERIES).expect("nothing went");
+        let counted = cardinality::count(&mut view, SERIES, &mut memory::QueryMemory::unlimited().empty())
+            .expect("nothing went");
         assert!(view.pauses >= 2 * SERIES / STEP_ITEMS, "{}", view.pauses);
         let values = |name: &str| {
             let label = counted.labels.iter().find(|label| label.name == name).expect("it is there");

@@ -129,8 +129,19 @@ impl Head {
 
     /// Returns the exemplars within a range of series that satisfy all matchers of one of the selectors, sorted by
     /// labels. Works in small steps: exemplars that are added or removed at the same time may be missing.
-    pub fn exemplars(&self, selectors: &[Vec<Matcher>], range: TimeRange) -> Vec<SeriesExemplars> {
-        let mut series: Vec<LabelSet> = self.state.read().exemplars.series().cloned().collect();
+    ///
+    /// # Errors
+    /// [`HeadError::Memory`] if `memory` cannot grow by the size of the result.
+    pub fn exemplars(
+        &self,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+        memory: &mut MemoryReservation,
+    ) -> Result<Vec<SeriesExemplars>, HeadError> {
+        let state = self.state.read();
+        let _series_memory = memory.beside(state.exemplars.stats().series * size_of::<LabelSet>() as u64)?;
+        let mut series: Vec<LabelSet> = state.exemplars.series().cloned().collect();
+        drop(state);
         let meets =
             |labels: &LabelSet, matchers: &[Matcher]| matchers.iter().all(|m| m.matches(labels.get(&m.name)));
         series.retain(|labels| selectors.iter().any(|matchers| meets(labels, matchers)));
@@ -138,9 +149,11 @@ impl Head {
         let mut found = Vec::new();
         for step in series.chunks(STEP_ITEMS) {
             let state = self.state.read();
+            memory.make_room(&mut found, step.len())?;
+            memory.grow(step.iter().map(|labels| state.exemplars.copy_bytes(labels, range)).sum())?;
             found.extend(step.iter().filter_map(|labels| state.exemplars.for_series(labels, range)));
         }
-        found
+        Ok(found)
     }
 
     /// Returns metadata of one family or of all, families in order.

@@ -1,5 +1,6 @@
 //! Tells when series had their last samples, so that a writer can end those that its predecessor left open.
 
+use memory::MemoryReservation;
 use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
@@ -35,13 +36,15 @@ impl Head {
     /// Returns the series that satisfy one of the selectors and whose last sample in the range is no staleness marker.
     ///
     /// # Errors
-    /// [`HeadError::TooManySeries`].
+    /// [`HeadError::TooManySeries`], or [`HeadError::Memory`] if `memory` cannot grow by the size of the result.
     pub fn sample_times(
         &self,
         selectors: &[Vec<Matcher>],
         filter: TimesFilter,
+        memory: &mut MemoryReservation,
     ) -> Result<Vec<SampleTimes>, HeadError> {
-        let (mut table, times) = self.look(|look| {
+        let mut table_memory = memory.beside(0)?;
+        let (mut table, times) = self.try_look(|look| {
             let mut found = RoaringBitmap::new();
             for matchers in selectors {
                 found |= matching::select(look, matchers)?;
@@ -55,6 +58,11 @@ impl Head {
                     if let Some(times_ms) = last_times(state, series, filter) {
                         let series = state.slots.get(*slot).expect("postings hold slots of series");
                         table.push(&state.index, &series.pairs);
+                        table_memory.grow_to(table.peak_bytes())?;
+                        memory.grow(
+                            (size_of::<SampleTimes>() + times_ms.capacity() * size_of::<TimestampMs>())
+                                as u64,
+                        )?;
                         times.push(times_ms);
                     }
                 }
@@ -64,13 +72,15 @@ impl Head {
                 look.pause()?;
             }
             Ok((table, times))
-        });
+        })?;
         if times.len() > SERIES_MAX {
             return Err(HeadError::TooManySeries { limit: SERIES_MAX });
         }
         let mut all = Vec::with_capacity(times.len());
         for (position, times_ms) in times.into_iter().enumerate() {
-            all.push(SampleTimes { labels: table.label_set(position), times_ms });
+            let labels = table.label_set(position);
+            memory.grow(labels.as_bytes().len() as u64)?;
+            all.push(SampleTimes { labels, times_ms });
         }
         Ok(all)
     }

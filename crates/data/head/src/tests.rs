@@ -7,6 +7,7 @@ mod deltas;
 mod files;
 mod freezes;
 mod limits;
+mod list_memory;
 mod matchers;
 mod model;
 mod replicas;

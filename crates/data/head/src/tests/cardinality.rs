@@ -27,6 +27,10 @@ fn head(instances: std::ops::Range<u32>) -> Head {
     head
 }
 
+fn count(head: &Head, entries_max: usize) -> SeriesCardinality {
+    head.cardinality(entries_max, &mut memory::QueryMemory::unlimited().empty()).expect("there is no limit")
+}
+
 fn displayed(cardinality: &SeriesCardinality) -> String {
     let metrics: Vec<_> = cardinality.metrics.iter().map(|m| format!("{}={}", m.name, m.series)).collect();
     let labels = cardinality.labels.iter();
@@ -45,24 +49,24 @@ fn displayed(cardinality: &SeriesCardinality) -> String {
 
 #[test]
 fn series_are_counted_by_name_and_value() {
-    let first = head(0..4).cardinality(3);
+    let first = count(&head(0..4), 3);
     assert_eq!(
         displayed(&first),
         "6 series, 6 chunks; up=4 load=2; instance=4/6 __name__=2/16 job=1/4; __name__=up:4 job=a:4 __name__=load:2"
     );
     assert_eq!(first.range.map(|range| (range.start.0, range.end.0)), Some((500, 1003)));
-    let one = head(0..4).cardinality(1);
+    let one = count(&head(0..4), 1);
     assert_eq!((one.metrics.len(), one.pairs.len(), one.labels.len()), (1, 1, 3));
 }
 
 #[test]
 fn values_of_two_heads_are_counted_once() {
-    let mut both = head(0..4).cardinality(100);
-    both.merge(head(2..6).cardinality(100));
+    let mut both = count(&head(0..4), 100);
+    both.merge(count(&head(2..6), 100));
     assert!(displayed(&both).contains("instance=6/12 __name__=2/32 job=1/8"), "{}", displayed(&both));
-    let mut many = head(0..3000).cardinality(10);
-    many.merge(head(1500..4500).cardinality(10));
+    let mut many = count(&head(0..3000), 10);
+    many.merge(count(&head(1500..4500), 10));
     let instances = many.labels.iter().find(|label| label.name == "instance").expect("it is there");
     assert!((4100..4900).contains(&instances.values.count()), "{}", instances.values.count());
-    assert_eq!(Head::new(CONFIG).cardinality(10), SeriesCardinality::default());
+    assert_eq!(count(&Head::new(CONFIG), 10), SeriesCardinality::default());
 }

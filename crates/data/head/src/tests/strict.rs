@@ -175,7 +175,9 @@ fn writers_learn_which_series_were_left_open() {
     }
     let found = |only_idle| {
         let filter = TimesFilter { range: TimeRange::from_ms(5, 39), only_idle, times_max: 2 };
-        let found = head.sample_times(&[Vec::new()], filter).expect("few series");
+        let found = head
+            .sample_times(&[Vec::new()], filter, &mut memory::QueryMemory::unlimited().empty())
+            .expect("few series");
         found
             .iter()
             .map(|series| format!("{} {:?}", series.labels.metric_name(), series.times_ms))

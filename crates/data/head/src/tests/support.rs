@@ -267,7 +267,10 @@ pub(crate) fn check_equal(a: &Arc<Head>, b: &Arc<Head>) -> Result<(), TestCaseEr
     let window = |head: &Head| head.window(BlockRange::from_ms(500, 2000)).collect::<Vec<_>>();
     prop_assert_eq!(window(a), window(b), "down to the bytes of the chunks and the order");
     prop_assert_eq!(a.metadata(None), b.metadata(None));
-    let exemplars = |head: &Head| head.exemplars(&[Vec::new()], TimeRange::ALL);
+    let exemplars = |head: &Head| {
+        head.exemplars(&[Vec::new()], TimeRange::ALL, &mut memory::QueryMemory::unlimited().empty())
+            .expect("there is no limit")
+    };
     prop_assert_eq!(exemplars(a), exemplars(b));
     let mut stats = (a.stats(), b.stats());
     (stats.0.bytes, stats.1.bytes) = (0, 0);
