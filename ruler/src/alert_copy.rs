@@ -7,10 +7,12 @@ use std::time::Duration;
 use alerts::AlertingState;
 use session::{ClusterSession, KnownAlerts};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
-/// How long a reader waits for the first copy.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a reader waits for the next part of the first copy.
+const PART_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it waits for all parts. Its rules are not evaluated meanwhile.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The alert state. Only a ruler that sends to external Alertmanagers follows it all the time.
 #[derive(Default)]
@@ -51,8 +53,36 @@ impl AlertStateCopy {
     }
 }
 
+/// Waits while the first copy is arriving: a reader that went on without it would fetch the same alerts, and hold them twice.
 async fn wait_for_first(known: &watch::Sender<KnownAlerts>) -> Option<AlertingState> {
+    let deadline = Instant::now() + READ_TIMEOUT;
     let mut copies = known.subscribe();
-    let copy = timeout(READ_TIMEOUT, copies.wait_for(|copy| copy.index > 0)).await.ok()?.ok()?;
-    Some(copy.states.rules.clone())
+    while copies.borrow_and_update().index == 0 {
+        timeout_at(deadline.min(Instant::now() + PART_TIMEOUT), copies.changed()).await.ok()?.ok()?;
+    }
+    Some(copies.borrow().states.rules.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether a reader gets a copy whose parts arrive at an interval.
+    async fn is_awaited(parts: u32, interval_seconds: u64) -> bool {
+        let known = watch::Sender::<KnownAlerts>::default();
+        let arrival = async {
+            for part in 1..=parts {
+                tokio::time::sleep(Duration::from_secs(interval_seconds)).await;
+                known.send_modify(|copy| copy.index = u64::from(part == parts));
+            }
+        };
+        tokio::join!(wait_for_first(&known), arrival).0.is_some()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_waits_while_parts_arrive_but_not_for_ever() {
+        assert!(is_awaited(6, 4).await);
+        assert!(!is_awaited(1, 6).await);
+        assert!(!is_awaited(9, 4).await);
+    }
 }

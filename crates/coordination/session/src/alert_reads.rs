@@ -10,7 +10,7 @@ impl ClusterSession {
     /// Reads the alert state of a rule group. Alerts that `known` has too share their memory with it.
     ///
     /// # Errors
-    /// As [`crate::ControlClient::read_alerts`].
+    /// If no leader of the control group answers, or its stream breaks.
     pub async fn read_alerts(
         &self,
         group: &str,
@@ -22,7 +22,7 @@ impl ClusterSession {
     /// Reads only a rule group's progress and when it was last heard of. Both are sent before its alerts.
     ///
     /// # Errors
-    /// As [`crate::ControlClient::read_alerts`].
+    /// If no leader of the control group answers, or its stream breaks.
     pub async fn read_group_times(&self, group: &str) -> Result<GroupAlertState, SessionError> {
         let until_alerts = |command| (!matches!(command, AlertCommand::Change { .. })).then_some(command);
         self.client.read_alerts(&self.state(), group, until_alerts).await
@@ -47,6 +47,49 @@ fn share_within_rule(change: &mut RuleChange, known: &GroupAlertState) {
         {
             *labels = known_labels.clone();
             *stored = Arc::clone(known_stored);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alerts::{GroupRight, RuleId};
+    use model::{Epoch, LabelSet, TimestampMs};
+
+    use super::*;
+
+    fn make_right() -> GroupRight {
+        GroupRight { group: "group".to_owned(), epoch: Epoch(1) }
+    }
+
+    fn put_alert(stored: &Arc<[u8]>) -> AlertCommand {
+        let change = RuleChange {
+            rule: RuleId::new("Down", [], 0),
+            evaluated_ms: TimestampMs::ZERO,
+            settled_ms: TimestampMs::ZERO,
+            source: Arc::default(),
+            removed: Vec::new(),
+            put: vec![(LabelSet::from_pairs([("alertname", "Down")]), Arc::clone(stored))],
+        };
+        AlertCommand::Change { right: make_right(), rules: vec![change] }
+    }
+
+    #[test]
+    fn only_an_unchanged_alert_shares_its_memory() {
+        let stored: Arc<[u8]> = Arc::from([1; 64]);
+        let mut known = AlertingState::default();
+        known
+            .apply(AlertCommand::Take { right: make_right(), at_ms: TimestampMs::ZERO })
+            .expect("the group is free");
+        known.apply(put_alert(&stored)).expect("there is room");
+        for (received, is_shared) in [([1; 64], true), ([2; 64], false)] {
+            let AlertCommand::Change { rules, .. } = share_alerts(put_alert(&Arc::from(received)), &known)
+            else {
+                panic!("the command has changed its kind");
+            };
+            let (_, kept) = &rules[0].put[0];
+            assert_eq!(**kept, received);
+            assert_eq!(Arc::ptr_eq(kept, &stored), is_shared);
         }
     }
 }

@@ -112,6 +112,10 @@ async fn follow_one(
             }
         }
         let index = known.borrow().index;
+        if matches!(part, FollowedPart::Rules) && index == 0 && !event.commands.is_empty() {
+            // The first copy of a storm takes long. A ruler that waits for it learns that it is still arriving.
+            known.send_modify(|_| {});
+        }
         if event.index == 0 || (event.index == index && event.commands.is_empty()) {
             continue;
         }
