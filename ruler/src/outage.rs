@@ -12,6 +12,7 @@ use alerts::{Alarm, AlertingState};
 use model::TimestampMs;
 use proto::control::AlarmCause;
 use session::{ClusterAlarms, ClusterSession};
+use tokio::sync::Notify;
 
 use crate::alerting::{PART_ALERTS_MAX, match_stored_ids};
 use crate::groups::GroupWorkers;
@@ -40,7 +41,7 @@ impl ControlOutage {
     }
 
     /// Keeps the alerts of all groups firing, unless another ruler still evaluates rules.
-    async fn resend_if_due(&mut self, groups: &GroupWorkers) {
+    async fn resend_if_due(&mut self, groups: &GroupWorkers, resend: &Notify) {
         let now = Instant::now();
         if now < self.next_resend {
             return;
@@ -48,7 +49,8 @@ impl ControlOutage {
         self.next_resend = now + RESEND_INTERVAL;
         self.is_only_here = another_evaluates(&groups.ports.session).await;
         if !self.is_only_here {
-            resend_firing_alerts(groups, &groups.ports.alert_state.latest()).await;
+            // A round that is still being sent counts as this one.
+            resend.notify_waiters();
         }
     }
 
@@ -64,13 +66,23 @@ impl ControlOutage {
 /// Runs until it is dropped.
 pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
     groups.ports.senders.wait_configured().await;
+    let resend = Notify::new();
     tokio::select! {
         never = groups.ports.alert_state.follow(&groups.ports.session) => never,
-        never = keep_sending(groups) => never,
+        never = keep_sending(groups, &resend) => never,
+        never = resend_on_request(groups, &resend) => never,
     }
 }
 
-async fn keep_sending(groups: &GroupWorkers) -> Infallible {
+/// Runs beside the alarms, which must not wait until a slow Alertmanager has taken a whole storm.
+async fn resend_on_request(groups: &GroupWorkers, resend: &Notify) -> Infallible {
+    loop {
+        resend.notified().await;
+        resend_firing_alerts(groups, &groups.ports.alert_state.latest()).await;
+    }
+}
+
+async fn keep_sending(groups: &GroupWorkers, resend: &Notify) -> Infallible {
     let session = &groups.ports.session;
     let mut alarms = ClusterAlarms::default();
     // Kept apart, because no other ruler may know of this one, and so none would end it.
@@ -83,7 +95,7 @@ async fn keep_sending(groups: &GroupWorkers) -> Infallible {
             outage = None;
         } else {
             let outage = outage.get_or_insert_with(ControlOutage::begin);
-            outage.resend_if_due(groups).await;
+            outage.resend_if_due(groups, resend).await;
             if outage.is_only_here {
                 // The others send the alarms, and know when they end.
                 causes.clear();
@@ -112,7 +124,6 @@ async fn send_alarms(groups: &GroupWorkers, alarms: &mut ClusterAlarms, causes: 
 async fn resend_firing_alerts(groups: &GroupWorkers, state: &AlertingState) {
     let labels = groups.alert_settings().labels_in(&groups.ports.session.state());
     let senders = &groups.ports.senders;
-    let ends_at_ms = TimestampMs::now() + VALID_MS;
     for (group, _) in groups.with_rules() {
         let Some(group_state) = state.group(&group.lease()) else { continue };
         for (index, id) in match_stored_ids(&group, group_state.rules(), &groups.ports.configured.get()) {
@@ -123,6 +134,7 @@ async fn resend_firing_alerts(groups: &GroupWorkers, state: &AlertingState) {
             // Queued at once, the alerts of a storm would take much memory, and push each other out.
             let mut rest = rule.alerts.iter();
             while rest.len() > 0 {
+                let ends_at_ms = TimestampMs::now() + VALID_MS;
                 let firing = rest
                     .by_ref()
                     .take(PART_ALERTS_MAX)
