@@ -28,7 +28,16 @@ const RENEWALS: u32 = 4;
 /// The longest pause while the former group's lease is held, and after a failure.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The renewals for one rule. They end with its first result, or when this ruler forgets the rule.
+/// The outcome of one attempt.
+enum Renewal {
+    Done,
+    /// A ruler holds the former group.
+    GroupHeld,
+    NoAlerts,
+}
+
+/// The renewals for one rule. They end with its first result, or when this ruler forgets the rule. Failed ones are retried until the
+/// alerts have expired, and at most for `outage_tolerance_ms`.
 struct WaitingMove {
     rule: AlertingRule,
     link: Arc<str>,
@@ -81,15 +90,16 @@ impl WaitingMove {
     async fn run(self) {
         let interval = Duration::from_millis(self.validity_ms as u64) / RENEWALS;
         while self.is_waiting() {
-            let is_renewed = self.renew_and_send().await.unwrap_or_else(|error| {
-                warn!(rule = self.rule.alert, %error, "cannot renew the alerts of a moved rule; retrying");
-                Some(false)
-            });
-            match is_renewed {
-                Some(true) => tokio::time::sleep(interval).await,
-                Some(false) => tokio::time::sleep(interval.min(RETRY_PAUSE_MAX)).await,
-                None => break,
-            }
+            let pause = match self.renew_and_send().await {
+                Ok(Renewal::Done) => interval,
+                Ok(Renewal::GroupHeld) => interval.min(RETRY_PAUSE_MAX),
+                Ok(Renewal::NoAlerts) => break,
+                Err(error) => {
+                    warn!(rule = self.rule.alert, %error, "cannot renew the alerts of a moved rule; retrying");
+                    interval.min(RETRY_PAUSE_MAX)
+                }
+            };
+            tokio::time::sleep(pause).await;
         }
         *self.counts.lock() = AlertCounts::default();
     }
@@ -98,16 +108,15 @@ impl WaitingMove {
         self.memory.upgrade().is_some_and(|memory| memory.lock().evaluated_ms().is_none())
     }
 
-    /// Returns `None` if there are no such alerts, and `false` if a ruler holds their group.
-    async fn renew_and_send(&self) -> Result<Option<bool>, SessionError> {
+    async fn renew_and_send(&self) -> Result<Renewal, SessionError> {
         let session = &self.notices.session;
         let found = self.former.find(make_id(&self.rule, 0), session).await;
         let Some(former) = found.into_iter().find(|former| self.is_own_and_alive(former)) else {
-            return Ok(None);
+            return Ok(Renewal::NoAlerts);
         };
         let renew = |right| self.renew(right, &former);
         if !self.former.change_if_free(&former.lease, session, renew).await? {
-            return Ok(Some(false));
+            return Ok(Renewal::GroupHeld);
         }
         // The first result would otherwise see the former end, and let the alerts begin again.
         self.former.forget_read().await;
@@ -121,7 +130,7 @@ impl WaitingMove {
             self.notices.send(&self.rule, notices, self.right.clone()).await;
             self.notices.senders.wait_until_drained().await;
         }
-        Ok(Some(true))
+        Ok(Renewal::Done)
     }
 
     fn is_own_and_alive(&self, former: &FormerRule) -> bool {
