@@ -25,6 +25,8 @@ use crate::leases::LeaseTable;
 const HOLD: &str = "cluster/level-held";
 /// The pause before the object store is asked again whether the level is held.
 const ASK_PAUSE: Duration = Duration::from_secs(10);
+/// How long the leader's other duties wait while it loads the hold for the status.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many members a status names.
 const NAMES_MAX: usize = 5;
 
@@ -127,7 +129,14 @@ impl LevelKeeper {
             self.memory.lock().readable_since = None;
             return None;
         }
-        if !self.waited(now) || !self.may_raise(now).await {
+        let is_first_look = self.memory.lock().readable_since.is_none();
+        if !self.waited(now) {
+            if is_first_look {
+                self.load_hold().await;
+            }
+            return None;
+        }
+        if !self.may_raise(now).await {
             return None;
         }
         Some(DueRaise { _guard: self.lock.write().await })
@@ -138,6 +147,13 @@ impl LevelKeeper {
         let mut memory = self.memory.lock();
         let since = *memory.readable_since.get_or_insert(now);
         memory.is_urgent || now.duration_since(since) >= self.raise_after
+    }
+
+    /// Lets the status show a hold that an earlier leader stored. A failure affects only the status, since a raise checks again.
+    async fn load_hold(&self) {
+        if let Ok(Ok(_)) = tokio::time::timeout(LOAD_TIMEOUT, self.objects.head(&Path::from(HOLD))).await {
+            self.memory.lock().is_held = true;
+        }
     }
 
     /// Checks that the level is not on hold.
@@ -350,6 +366,7 @@ mod tests {
         cluster.keeper.hold(true).await.expect("memory");
         cluster.keeper.begin_term();
         assert_eq!(cluster.next().await, None);
+        assert_eq!(cluster.status(), "held: norn admin level raise makes it 1");
         cluster.now += WAIT;
         assert_eq!(cluster.next().await, None);
         assert_eq!(cluster.status(), "held: norn admin level raise makes it 1");
