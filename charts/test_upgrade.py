@@ -101,6 +101,10 @@ class Upgrade(unittest.TestCase):
             self.assertEqual(scraper["resources"]["requests"], requests)
             self.assertEqual(scraper["resizePolicy"], [{"resourceName": "memory", "restartPolicy": "RestartContainer"}])
 
+    def test_the_request_of_the_store_gives_way_to_a_lower_limit(self) -> None:
+        release = Release(preset("minio"), {"minio": {"resources": {"limits": {"memory": "200Mi"}}}})
+        self.assertEqual(list_memory(release, "requests", "norn-minio"), {"minio": "200Mi"})
+
     def test_a_new_installation_requests_its_limits(self) -> None:
         for values in ({}, preset("large")):
             rendered = Release(BUCKET, values, {"memoryRequests": {"equalLimits": True}})

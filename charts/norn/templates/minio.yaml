@@ -61,8 +61,7 @@ spec:
           livenessProbe:
             tcpSocket: {port: s3}
             failureThreshold: 6
-          resources:
-            {{- toYaml .Values.minio.resources | nindent 12 }}
+          {{- include "norn.resources" (.Values.minio.resources | default dict) | nindent 10 }}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
