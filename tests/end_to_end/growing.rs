@@ -20,7 +20,11 @@ const INGESTERS: [&str; 3] = ["ingester-0", "ingester-1", "ingester-2"];
 fn bucket(dir: &Path, name: &str) -> String {
     fs::create_dir_all(dir.join(name)).expect("a directory");
     let text = format!("{{type: FILESYSTEM, config: {{directory: {}}}}}", dir.join(name).display());
-    fs::write(dir.join(format!("{name}.yml")), text).expect("a file");
+    let path = dir.join(format!("{name}.yml"));
+    // Writing it again would empty it for a moment, and a starting process may be reading it.
+    if !path.exists() {
+        fs::write(path, text).expect("a file");
+    }
     format!("--objstore.config-file={name}.yml")
 }
 
