@@ -151,8 +151,11 @@ impl LevelKeeper {
 
     /// Lets the status show a hold that an earlier leader stored. A failure affects only the status, since a raise checks again.
     async fn load_hold(&self) {
-        if let Ok(Ok(_)) = tokio::time::timeout(LOAD_TIMEOUT, self.objects.head(&Path::from(HOLD))).await {
-            self.memory.lock().is_held = true;
+        match tokio::time::timeout(LOAD_TIMEOUT, self.objects.head(&Path::from(HOLD))).await {
+            Ok(Ok(_)) => self.memory.lock().is_held = true,
+            Ok(Err(object_store::Error::NotFound { .. })) => {}
+            Ok(Err(error)) => warn!(%error, "cannot read the cluster level hold; the status may not show it"),
+            Err(_) => warn!("timeout reading the cluster level hold; the status may not show it"),
         }
     }
 
