@@ -173,7 +173,12 @@ def measure(lab: Lab, args: argparse.Namespace, files: Files) -> bool:
     time.sleep(max(0, end + SCRAPE_INTERVAL_SECONDS - time.time()))
     has_samples = report_scrapes(table, monitors, targets, start, end)
     has_worked = report_work(table, viewers, files, start, end - RULE_DELAY_SECONDS)
-    report_openings(monitors, {name: suites.panels(files, variables, name) for name in args.dashboards}, args.viewers, peer)
+    dashboards = {name: suites.panels(files, variables, name) for name in args.dashboards}
+    missed_before = {system.name: count_missed_evaluations(system) for system in monitors}
+    report_openings(monitors, dashboards, args.viewers, peer).notes(
+        "evaluations missed meanwhile",
+        {system.name: count_missed_evaluations(system) - missed_before[system.name] for system in monitors},
+    )
     return has_samples and has_worked and not any(missed.values()) and not any(skipped.values())
 
 

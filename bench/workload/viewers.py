@@ -91,7 +91,7 @@ def time_openings(server: str, panels: Sequence[Query], steps: Sequence[int], vi
     return waits
 
 
-def report_openings(monitors: Sequence[System], dashboards: Mapping[str, Sequence[Query]], viewers: int, peer: str) -> None:
+def report_openings(monitors: Sequence[System], dashboards: Mapping[str, Sequence[Query]], viewers: int, peer: str) -> Table:
     """Prints the median wait for each dashboard. The systems take turns, and one that fails a panel gets no figure."""
     table = Table("ms on the clock to open a dashboard", monitors, peer)
     # In this process, the viewers would also wait while a target's page is rendered.
@@ -106,3 +106,4 @@ def report_openings(monitors: Sequence[System], dashboards: Mapping[str, Sequenc
                     except OSError as error:
                         print(f"{system.name}, {name}, {title}: {error}", file=sys.stderr)
                 table.figures(f"{name}, {len(panels)} queries, {title}", medians)
+    return table
