@@ -9,7 +9,7 @@ use head::{Head, HeadError, HeadSelection, HeadSeries, SelectionCache};
 use model::{MatchOp, Matcher, SeriesForm, TimeRange, TimestampMs};
 use proto::error::kind_of_status;
 use selection::{ExternalLabels, FormReport, PartSeries, SeriesSelector, merge_attached, merge_series};
-use service::WorkSize;
+use service::{BlockingLimit, WorkSize};
 use storage::{MemoryReservation, QueryMemory, SelectRequest, SeriesSet, StorageError, WantedSamples};
 use tonic::Status;
 
@@ -23,6 +23,7 @@ pub(crate) struct HeadsOfRequest {
     pub(crate) external: Arc<ExternalLabels>,
     pub(crate) forms: Arc<FormReport>,
     pub(crate) series_max: usize,
+    pub(crate) threads: Option<Arc<BlockingLimit>>,
 }
 
 /// The series that a select has found in one head, with external labels.
@@ -49,7 +50,7 @@ impl HeadsOfRequest {
         let external = Arc::clone(&self.external);
         let size = WorkSize::small_if(head.selects_quickly(&matchers));
         let memory = memory.clone();
-        let task = HeadTask { head: Arc::clone(head), from_ms, size };
+        let task = HeadTask { head: Arc::clone(head), from_ms, size, threads: self.threads.clone() };
         let work = task.run(move |head| {
             let selection =
                 selections.selection(head, &matchers, external.label_set(), range, from_ms, &memory)?;

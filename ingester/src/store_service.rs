@@ -42,7 +42,7 @@ use tonic::{Request, Response, Status};
 
 use self::lists::HeadListing;
 use self::select::HeadSelect;
-use self::work::{HeadTask, refuse_read, run_on_heads};
+use self::work::{DashboardThreads, HeadTask, refuse_read, run_on_heads};
 use crate::evaluate::HeadsOfRequest;
 use crate::limits::series_use::SeriesUse;
 use crate::reads::{HeadRead, ReadAdmission};
@@ -72,6 +72,9 @@ pub(crate) struct StoreService {
     engine: Engine,
     selections: Arc<SelectionCache>,
     series_use: Arc<SeriesUse>,
+    select_threads: DashboardThreads,
+    /// Apart from those of selects, so that slow graphs do not block the editor's completion.
+    list_threads: DashboardThreads,
 }
 
 impl StoreService {
@@ -80,7 +83,14 @@ impl StoreService {
         let share_bytes = engine.config().memory_bytes_total_max / SELECTION_CACHE_SHARE;
         let selections = Arc::new(SelectionCache::new(share_bytes.min(SELECTION_CACHE_BYTES_MAX)));
         engine.memory().add_cache(&selections);
-        Self { reads, engine, selections, series_use }
+        Self {
+            reads,
+            engine,
+            selections,
+            series_use,
+            select_threads: DashboardThreads::new(),
+            list_threads: DashboardThreads::new(),
+        }
     }
 
     /// Returns the memory of a read that is not evaluated here. It shares that of this process's queries; the limit of one query is
@@ -106,7 +116,8 @@ impl StoreService {
         read: impl Fn(&Head, &mut MemoryReservation) -> Result<T, HeadError> + Send + Sync + 'static,
     ) -> Result<(Vec<T>, Vec<MemoryReservation>), Status> {
         let memory = self.memory_for(reader);
-        let tasks = reads.iter().map(|read| HeadTask::for_all_samples(&read.head)).collect();
+        let threads = self.list_threads.limit_for(reader);
+        let tasks = reads.iter().map(|read| HeadTask::for_all_samples(&read.head, threads.clone())).collect();
         let parts = run_on_heads(tasks, move |head| {
             let mut reservation = memory.empty();
             Ok((read(head, &mut reservation)?, reservation))
@@ -124,6 +135,7 @@ impl StoreService {
             limit: limit_from_wire(request.limit),
             form: request.form(),
             memory: self.memory_for(reader),
+            threads: self.list_threads.limit_for(reader),
             reader,
             reads: self.admit_reads(request.scope).await?,
         })
@@ -212,6 +224,7 @@ impl Store for StoreService {
             newest_only: request.newest_only,
             limit: limit_from_wire(request.series_limit).unwrap_or(SERIES_MAX),
             memory: self.memory_for(reader),
+            threads: self.select_threads.limit_for(reader),
             reader,
             frames,
         };
@@ -239,6 +252,7 @@ impl Store for StoreService {
                 ExternalLabels::new(&external_labels.into_iter().collect()).with_former(former),
             ),
             series_max: limit_from_wire(series_limit).unwrap_or(SERIES_MAX),
+            threads: self.select_threads.limit_for(reader),
         };
         // The evaluation runs inside the stream. So the response begins at once, and a long one is not taken for silence.
         let evaluation = async move {
@@ -329,7 +343,8 @@ impl Store for StoreService {
         for read in &reads {
             let series_use = Arc::clone(&self.series_use);
             let shard = read.shard();
-            let task = HeadTask::for_all_samples(&read.head);
+            let task =
+                HeadTask::for_all_samples(&read.head, self.list_threads.limit_for(ReaderClass::Dashboard));
             let part = task.run(move |head| Ok(series_use.respond(shard, head, values_max))).await;
             let part = part.map_err(|error| refuse_read(ReaderClass::Dashboard, &error))?;
             total.label = part.label;

@@ -8,7 +8,7 @@ use head::{Head, HeadError, LABEL_SET_OVERHEAD_BYTES, SelectionCache, SeriesList
 use model::{ErrorKind, Matcher, TimeRange};
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::store::{ListForm, SeriesResponse, StringsResponse};
-use service::WorkSize;
+use service::{BlockingLimit, WorkSize};
 use storage::{MemoryReservation, QueryMemory, ReaderClass, StorageError};
 use tonic::Status;
 
@@ -34,6 +34,7 @@ pub(super) struct HeadListing {
     pub(super) limit: Option<usize>,
     pub(super) form: ListForm,
     pub(super) memory: QueryMemory,
+    pub(super) threads: Option<Arc<BlockingLimit>>,
     pub(super) reader: ReaderClass,
 }
 
@@ -116,8 +117,14 @@ impl HeadListing {
         let mut tasks = Vec::with_capacity(self.reads.len());
         for read in &self.reads {
             let size = WorkSize::small_if(is_quick(&read.head));
-            tasks.push(HeadTask { head: Arc::clone(&read.head), from_ms: read.from_ms, size });
-            tasks.extend(read.late_heads(self.range)?.iter().map(HeadTask::for_all_samples));
+            tasks.push(HeadTask {
+                head: Arc::clone(&read.head),
+                from_ms: read.from_ms,
+                size,
+                threads: self.threads.clone(),
+            });
+            let late_heads = read.late_heads(self.range)?;
+            tasks.extend(late_heads.iter().map(|head| HeadTask::for_all_samples(head, self.threads.clone())));
         }
         Ok(tasks)
     }

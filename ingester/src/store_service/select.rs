@@ -7,7 +7,7 @@ use head::{Head, HeadError, HeadSelection, HeadSeries, SelectionCache};
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use proto::frame::FrameBuilder;
 use proto::store::SelectFrame;
-use service::WorkSize;
+use service::{BlockingLimit, WorkSize};
 use storage::{QueryMemory, ReaderClass, StorageError};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -27,6 +27,7 @@ pub(super) struct HeadSelect {
     /// The most series of one head.
     pub(super) limit: usize,
     pub(super) memory: QueryMemory,
+    pub(super) threads: Option<Arc<BlockingLimit>>,
     pub(super) reader: ReaderClass,
     pub(super) frames: mpsc::Sender<Result<SelectFrame, Status>>,
 }
@@ -55,7 +56,7 @@ impl HeadSelect {
         let Self { range, newest_only, limit, .. } = *self;
         let size = WorkSize::small_if(head.selects_quickly(&self.matchers));
         // A selection checks by itself, with each slice, that the head still has its samples.
-        let task = HeadTask { head, from_ms: TimestampMs::MAX, size };
+        let task = HeadTask { head, from_ms: TimestampMs::MAX, size, threads: self.threads.clone() };
         let selections = Arc::clone(&self.selections);
         let matchers = Arc::clone(&self.matchers);
         let memory = self.memory.clone();
