@@ -9,11 +9,12 @@ use head::{Head, HeadError, HeadSelection, HeadSeries, SelectionCache};
 use model::{MatchOp, Matcher, SeriesForm, TimeRange, TimestampMs};
 use proto::error::kind_of_status;
 use selection::{ExternalLabels, FormReport, PartSeries, SeriesSelector, merge_attached, merge_series};
-use service::{BlockingLimit, WorkSize};
+use service::WorkSize;
 use storage::{MemoryReservation, QueryMemory, SelectRequest, SeriesSet, StorageError, WantedSamples};
 use tonic::Status;
 
 use crate::reads::HeadRead;
+use crate::store_service::threads::DashboardThreads;
 use crate::store_service::work::{HEADS_IN_FLIGHT_MAX, HeadTask};
 
 /// The heads of one request.
@@ -23,7 +24,7 @@ pub(crate) struct HeadsOfRequest {
     pub(crate) external: Arc<ExternalLabels>,
     pub(crate) forms: Arc<FormReport>,
     pub(crate) series_max: usize,
-    pub(crate) threads: Option<Arc<BlockingLimit>>,
+    pub(crate) threads: Option<DashboardThreads>,
 }
 
 /// The series that a select has found in one head, with external labels.

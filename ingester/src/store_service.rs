@@ -12,6 +12,7 @@
 
 mod lists;
 mod select;
+pub(crate) mod threads;
 pub(crate) mod work;
 
 use std::pin::Pin;
@@ -42,7 +43,8 @@ use tonic::{Request, Response, Status};
 
 use self::lists::HeadListing;
 use self::select::HeadSelect;
-use self::work::{DashboardThreads, HeadTask, refuse_read, run_on_heads};
+use self::threads::DashboardThreads;
+use self::work::{HeadTask, refuse_read, run_on_heads};
 use crate::evaluate::HeadsOfRequest;
 use crate::limits::series_use::SeriesUse;
 use crate::reads::{HeadRead, ReadAdmission};

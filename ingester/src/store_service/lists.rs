@@ -8,11 +8,12 @@ use head::{Head, HeadError, LABEL_SET_OVERHEAD_BYTES, SelectionCache, SeriesList
 use model::{ErrorKind, Matcher, TimeRange};
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::store::{ListForm, SeriesResponse, StringsResponse};
-use service::{BlockingLimit, WorkSize};
+use service::WorkSize;
 use storage::{MemoryReservation, QueryMemory, ReaderClass, StorageError};
 use tonic::Status;
 
 use super::collect_served;
+use super::threads::DashboardThreads;
 use super::work::{HeadTask, refuse_read, run_on_heads};
 use crate::reads::HeadRead;
 
@@ -34,7 +35,7 @@ pub(super) struct HeadListing {
     pub(super) limit: Option<usize>,
     pub(super) form: ListForm,
     pub(super) memory: QueryMemory,
-    pub(super) threads: Option<Arc<BlockingLimit>>,
+    pub(super) threads: Option<DashboardThreads>,
     pub(super) reader: ReaderClass,
 }
 

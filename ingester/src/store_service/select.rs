@@ -7,11 +7,12 @@ use head::{Head, HeadError, HeadSelection, HeadSeries, SelectionCache};
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use proto::frame::FrameBuilder;
 use proto::store::SelectFrame;
-use service::{BlockingLimit, WorkSize};
+use service::WorkSize;
 use storage::{QueryMemory, ReaderClass, StorageError};
 use tokio::sync::mpsc;
 use tonic::Status;
 
+use super::threads::DashboardThreads;
 use super::work::{HEADS_IN_FLIGHT_MAX, HeadTask, refuse_read};
 use crate::reads::HeadRead;
 
@@ -27,7 +28,7 @@ pub(super) struct HeadSelect {
     /// The most series of one head.
     pub(super) limit: usize,
     pub(super) memory: QueryMemory,
-    pub(super) threads: Option<Arc<BlockingLimit>>,
+    pub(super) threads: Option<DashboardThreads>,
     pub(super) reader: ReaderClass,
     pub(super) frames: mpsc::Sender<Result<SelectFrame, Status>>,
 }
