@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::{JoinError, spawn_blocking};
-use tokio_util::task::AbortOnDropHandle;
 
 /// Runs work on the runtime's blocking threads.
 ///
@@ -48,21 +47,13 @@ impl BlockingLimit {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
-        let run = |permit: OwnedSemaphorePermit| {
-            blocking(move || {
-                // The thread keeps it, since it goes on when the caller leaves.
-                let _permit = permit;
-                work()
-            })
-        };
-        if let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() {
-            return run(permit).await;
-        }
-        // A task does the waiting. The caller may be a response that its client has stopped reading, and would hold a permit unused.
-        let permit = Arc::clone(&self.0).acquire_owned();
-        let task =
-            tokio::spawn(async move { run(permit.await.expect("the semaphore is never closed")).await });
-        AbortOnDropHandle::new(task).await?
+        let permit = Arc::clone(&self.0).acquire_owned().await.expect("the semaphore is never closed");
+        blocking(move || {
+            // The thread keeps it, since it goes on when the caller leaves.
+            let _permit = permit;
+            work()
+        })
+        .await
     }
 }
 
@@ -110,27 +101,5 @@ mod tests {
         assert_eq!(limit.0.available_permits(), 0);
         drop(finish);
         assert_eq!(limit.run(|| 7).await.unwrap(), 7);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_caller_that_is_not_polled_holds_up_nobody() {
-        let limit = BlockingLimit::new(1);
-        let running = limit.0.acquire().await.unwrap();
-        let mut stalled = Box::pin(limit.run(|| 1));
-        assert!((&mut stalled).now_or_never().is_none());
-        drop(running);
-        let next = tokio::time::timeout(std::time::Duration::from_secs(1), limit.run(|| 2));
-        assert_eq!(next.await.unwrap().unwrap(), 2);
-        assert_eq!(stalled.await.unwrap(), 1);
-    }
-
-    #[tokio::test]
-    async fn waiting_work_is_dropped_when_the_caller_leaves() {
-        let limit = BlockingLimit::new(1);
-        let running = limit.0.acquire().await.unwrap();
-        let (report, has_run) = oneshot::channel();
-        assert!(limit.run(|| report.send(())).now_or_never().is_none());
-        drop(running);
-        assert!(has_run.await.is_err());
     }
 }
