@@ -118,7 +118,8 @@ async fn a_webhook_hears_once_that_a_target_is_gone_and_once_that_it_is_back() {
     // Had it died before it noted the response, telling again would be right.
     found_notified_after(&api, "").await;
     norn.kill();
-    let killed_at = format!("{:.3}", jiff::Timestamp::from(model::TimestampMs::now()));
+    let killed_ms = model::TimestampMs::now();
+    let killed_at = format!("{:.3}", jiff::Timestamp::from(killed_ms));
     let _norn = NornProcess::standalone(dir.path(), port, &more).await;
     found_notified_after(&api, &killed_at).await;
     assert_eq!(webhook.got().len(), 1, "nobody is told twice: {:?}", webhook.got());
@@ -127,6 +128,13 @@ async fn a_webhook_hears_once_that_a_target_is_gone_and_once_that_it_is_back() {
     amtool.run(&api, &["silence", "expire", id.trim()]);
     assert_eq!(amtool.json(&api, &["silence", "query"]), Value::Array(Vec::new()));
 
+    // As in Prometheus, a target that the new process never knew would get no staleness markers.
+    let scraped_again = format!("timestamp(up{{job=\"app\"}}) * 1000 > {}", killed_ms.0);
+    until("a scrape after the restart", async || {
+        let up = api.instant(&scraped_again, None).await?;
+        if up.is_empty() { Err("none".to_owned()) } else { Ok(()) }
+    })
+    .await;
     let again = ScrapeTarget::start("").await;
     targets(&again.address);
     let ReceivedRequest { key: last_key, body: last, .. } = webhook.nth(2).await;
