@@ -1,5 +1,7 @@
 //! Limits the threads of large reads for dashboards. The system divides processor time equally among threads, so a thread for each
 //! read would leave too little for replication, writes and rules.
+//!
+//! [`service::BlockingLimit`] would not do: its work keeps a permit until it ends, even when the caller has left.
 
 use std::num::NonZero;
 use std::pin::pin;
