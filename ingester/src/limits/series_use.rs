@@ -1,7 +1,7 @@
 //! Tracks the series of each value of the limited label, such as each namespace: how many there are, how fast they grow, and of which
 //! metrics. This feeds Norn's metrics, the web page, and the reasons given to senders whose series are refused.
 //!
-//! Series are counted as the limits count them: from a head's postings, less those that have ended. Followers count too, so that
+//! Series are counted as the limits count them: from a head's postings, less those that are exempt. Followers count too, so that
 //! a new leader knows the growth of the last hour.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -136,6 +136,7 @@ impl SeriesUse {
         let label = &limits.limits.label;
         let mut shard_reason = explain_closed_shard(&limits, replica.head().counted_series());
         let is_by_value = shard_reason.is_none() && !label.is_empty();
+        let inactive = replica.head().list_refused_activations(&batch, outcome);
         // The empty value stands for all samples that no single value's limit has refused.
         let mut refused = BTreeMap::<&str, u64>::new();
         let only_late = replica.head().find_only_late(&batch);
@@ -146,7 +147,10 @@ impl SeriesUse {
                 *refused.entry(value).or_default() += 1;
             }
         }
-        // The other samples belong to existing series, of which only full heads refuse any.
+        for labels in &inactive {
+            *refused.entry(if is_by_value { labels.get(label) } else { "" }).or_default() += 1;
+        }
+        // The other samples belong to active series, of which only full heads refuse any.
         let histograms = outcome.over_limit.saturating_sub(refused.values().sum::<u64>());
         if histograms > 0 {
             *refused.entry("").or_default() += histograms;

@@ -46,7 +46,7 @@ impl Head {
     }
 }
 
-fn resolve(slot: SeriesSlot, outcome: &BatchOutcome) -> Option<SeriesRef> {
+pub(crate) fn resolve(slot: SeriesSlot, outcome: &BatchOutcome) -> Option<SeriesRef> {
     match slot {
         SeriesSlot::Ref(series) => Some(series),
         SeriesSlot::Declared(index) => outcome.declared_refs[index as usize],

@@ -161,7 +161,7 @@ impl Head {
             state.limits.exempts_ended == limits.exempts_ended && state.limits.label == limits.label;
         state.limits = limits;
         if !counts_alike {
-            state.recount_ended();
+            state.recount_exempt();
         }
         state.shed_if_full();
     }

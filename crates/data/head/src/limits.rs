@@ -67,6 +67,7 @@ pub struct HeadLimits {
     /// Whether series that ended with a staleness marker leave the total limit and those of values.
     pub exempts_ended: bool,
     /// Whether a new series with only late samples goes to the late head alone, where no limit of series applies.
+    /// Together with `exempts_ended`, it also exempts the series of windows that are over.
     pub exempts_late: bool,
 }
 
@@ -78,10 +79,14 @@ impl HeadLimits {
 
     /// Checks that one more series may be added.
     pub(crate) fn check(&self, head: &HeadState, labels: &LabelSet) -> Result<(), RefusalKind> {
-        let index = &head.index;
-        if self.is_full && !fits_full_head(index, labels) {
+        if self.is_full && !fits_full_head(&head.index, labels) {
             return Err(RefusalKind::HeadsFull);
         }
+        self.check_counts(head, labels)
+    }
+
+    /// Checks that one more series may count towards the configured limits.
+    pub(crate) fn check_counts(&self, head: &HeadState, labels: &LabelSet) -> Result<(), RefusalKind> {
         if self.total_max > 0 && is_at_limit(head.counted_total(), self.total_max, labels) {
             return Err(RefusalKind::OverTotal);
         }
@@ -90,7 +95,7 @@ impl HeadLimits {
         if series_max == 0 {
             return Ok(());
         }
-        let counted = index.series_of(&self.label, value) - head.exempt_of(&self.label, value);
+        let counted = head.index.series_of(&self.label, value) - head.exempt_of(&self.label, value);
         if is_at_limit(counted, series_max, labels) {
             return Err(RefusalKind::OverLabelLimit);
         }

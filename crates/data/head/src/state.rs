@@ -16,8 +16,8 @@ use model::{LabelSet, SeriesRef, TimeRange, TimestampMs};
 
 pub(crate) use self::append::{AnySample, SampleVerdict};
 use crate::chunk_log::ChunkStore;
-use crate::ended::EndedSeries;
 use crate::exemplars::ExemplarStore;
+use crate::exempt::ExemptSeries;
 use crate::freeze::FreezeState;
 use crate::handoff::HandoffSample;
 use crate::index::HeadIndex;
@@ -36,7 +36,7 @@ use crate::{HeadConfig, RecentDeltas};
 pub(crate) struct HeadState {
     config: HeadConfig,
     pub(crate) limits: HeadLimits,
-    pub(crate) ended: EndedSeries,
+    pub(crate) exempt: ExemptSeries,
     /// See [`crate::Head::set_late_window`].
     pub(crate) late_window_ms: Option<i64>,
     /// See [`crate::Head::enable_strict_rules`].
@@ -85,7 +85,7 @@ impl HeadState {
         Self {
             config,
             limits: HeadLimits::default(),
-            ended: EndedSeries::default(),
+            exempt: ExemptSeries::default(),
             late_window_ms: None,
             is_strict: false,
             recent_deltas: Arc::new(RecentDeltas::new(TimestampMs::MIN)),
@@ -119,6 +119,7 @@ impl HeadState {
         batch: &AppendBatch,
     ) -> (BatchOutcome, OmittedSeries) {
         self.first_stamp_ms.get_or_insert(stamp_ms);
+        self.update_inactive(stamp_ms);
         for metadata in batch.metadata() {
             let table = Arc::make_mut(&mut self.metadata);
             if !self.limits.is_full || table.has_room(metadata, FULL_METADATA_BYTES_MAX) {

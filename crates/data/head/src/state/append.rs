@@ -7,7 +7,6 @@ use model::{LabelSet, SampleValue, SeriesRef, TimeRange, TimestampMs};
 use super::HeadState;
 use crate::HeadConfig;
 use crate::chunk_log::ChunkStore;
-use crate::ended::has_ended;
 use crate::handoff::{HandoffSample, HandoffSeries};
 use crate::journal::StoredSample;
 use crate::limits::{HeadLimits, OmittedSeries, SeriesOmission};
@@ -254,6 +253,9 @@ impl HeadState {
         if sample.is_marker() && self.is_strict && self.continues_at(series_ref, time_ms) {
             return Some(SampleVerdict::SkippedMarker);
         }
+        if let Err(kind) = self.check_activation(series_ref, time_ms) {
+            return Some(SampleVerdict::Refused(kind));
+        }
         let is_in_window = time_ms >= self.window_start_ms(stamp_ms);
         let series = self.slots.by_ref_mut(series_ref)?;
         if time_ms > stamp_ms.saturating_add(self.config.future_ms_max) {
@@ -306,11 +308,9 @@ impl HeadState {
             sample.insert_late(time_ms, series, &mut self.store);
         } else {
             let first_chunk = FirstChunk { schedule: self.schedule, slot: series_ref.0 as u32 };
-            let ends_or_resumes = self.limits.exempts_ended && has_ended(series) != sample.is_marker();
+            let exemption = self.exempt.classify(series, &self.limits);
             sample.append(time_ms, series, first_chunk, &mut self.store);
-            if ends_or_resumes {
-                self.ended.record_change(series, &self.index, &self.limits);
-            }
+            self.exempt.record_change(series, exemption, &self.index, &self.limits);
         }
         self.chunk_bytes = self.chunk_bytes + series.size_bytes() - before;
         if let Some(journal) = &mut self.journal {

@@ -109,7 +109,7 @@ impl HeadState {
             self.oldest_ms = self.oldest_ms.min(first_ms.unwrap_or(TimestampMs::MAX));
         }
         self.remove(&dead);
-        self.recount_ended();
+        self.recount_exempt();
         self.shed_if_full();
     }
 

@@ -321,3 +321,37 @@ fn a_series_with_only_late_samples_is_outside_the_limits() {
     }
     assert_eq!((head.stats().series, late.stats().series, late.stats().samples), (2, 4, 6));
 }
+
+#[test]
+fn a_backlog_meets_the_limits_as_it_would_have_in_real_time() {
+    const HOUR_MS: i64 = 3_600_000;
+    let limits = HeadLimits {
+        label: "team".to_owned(),
+        series_max: 3,
+        exempts_ended: true,
+        exempts_late: true,
+        ..HeadLimits::default()
+    };
+    let send = |head: &Head, pod: i64, hour: i64| {
+        let mut builder = BatchBuilder::new();
+        let index = builder.declare(&team_series("a", "work", &pod.to_string()));
+        builder.push_declared(index, TimestampMs(hour * HOUR_MS), 1.0);
+        let batch = AppendBatch::decode(&builder.finish()).expect("a builder writes batches");
+        let outcome = head.apply(TimestampMs(13 * HOUR_MS), &batch);
+        (outcome.over_limit, head.list_refused_activations(&batch, &outcome).len())
+    };
+    let head = Arc::new(Head::new(CONFIG));
+    head.set_limits(limits.clone());
+    // One pod stays, and the other is replaced every two hours without a staleness marker. No window is published meanwhile.
+    for hour in 0..=13 {
+        assert_eq!([send(&head, 100, hour), send(&head, hour / 2, hour)], [(0, 0); 2], "hour {hour}");
+    }
+    let replica = super::support::restored(&head, CONFIG);
+    replica.set_limits(limits);
+    for head in [head, replica] {
+        assert_eq!(send(&head, 0, 13), (0, 0), "an inactive series takes the last place");
+        assert_eq!(send(&head, 1, 13), (1, 1), "another one is judged like a new series");
+        assert_eq!(send(&head, 101, 13), (1, 0));
+        assert_eq!((head.stats().series, head.counted_series()), (8, 3));
+    }
+}
