@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Bytes;
 use axum::http::StatusCode;
-use axum::response::IntoResponse as _;
+use axum::response::{Html, IntoResponse as _};
 use prost::Message as _;
 use proto::prometheus::{Histogram, Label, Sample, TimeSeries, WriteRequest};
 use serde_json::{Value, json};
@@ -331,7 +331,7 @@ async fn start_proxy(hub: &NornProcess) -> (String, Arc<AtomicU16>) {
     let client = reqwest::Client::new();
     let answer = move |headers: axum::http::HeaderMap, body: Bytes| async move {
         if let Ok(own) = StatusCode::from_u16(shared.load(Ordering::Relaxed)) {
-            return (own, "<html><title>the proxy's page</title>").into_response();
+            return (own, Html("<html><title>the proxy's page</title>")).into_response();
         }
         let response = client.post(url).headers(headers).body(body).send().await.expect("the hub runs");
         (response.status(), response.headers().clone(), response.bytes().await.expect("a body"))
@@ -366,6 +366,9 @@ async fn the_answers_of_a_proxy_move_no_position() {
         "even an empty request is refused: server returned HTTP status 400 Bad Request: the proxy's page";
     wait_for_log(&norn, reason).await;
     assert!(run_doctor().await.contains(&format!("warn  receivers: hub: {reason}")));
+    // The hub has never answered, so this could also be a receiver of remote write 1.0.
+    status.store(204, Ordering::Relaxed);
+    wait_for_log(&norn, "even an invalid request is accepted").await;
     status.store(0, Ordering::Relaxed);
     assert!(run_doctor().await.contains("ok    receivers: hub"));
     wait_for_samples(&hub.api(), &[first_ms]).await;
@@ -374,12 +377,26 @@ async fn the_answers_of_a_proxy_move_no_position() {
     wait_for_samples(&hub.api(), &[first_ms, second_ms]).await;
 
     drop(norn);
-    status.store(200, Ordering::Relaxed);
+    status.store(204, Ordering::Relaxed);
     let norn = NornProcess::standalone(near.path(), port, &[&config]).await;
     let third_ms = write(&remote, exact_now_ms()).await;
-    wait_for_log(&norn, "200 OK without the counts").await;
+    wait_for_log(&norn, "204 No Content without the counts").await;
     status.store(0, Ordering::Relaxed);
     wait_for_samples(&hub.api(), &[first_ms, second_ms, third_ms]).await;
+}
+
+#[tokio::test]
+async fn a_web_page_is_no_success_in_remote_write_1() {
+    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
+    let (address, status) = start_proxy(&hub).await;
+    status.store(200, Ordering::Relaxed);
+    let config = configure(near.path(), "east", &[receiver("hub", &address, "0s")]);
+    let norn = NornProcess::standalone(near.path(), free_ports(1), &[&config]).await;
+    let time_ms = write(&RemoteWriter::new(&norn.address), exact_now_ms()).await;
+    wait_for_log(&norn, "200 OK with the web page").await;
+    status.store(0, Ordering::Relaxed);
+    wait_for_samples(&hub.api(), &[time_ms]).await;
 }
 
 /// Runs a command of `norn admin` that takes a span.
@@ -419,6 +436,7 @@ async fn a_span_is_skipped_and_sent_again_in_all_shards() {
         write(&remote, time_ms).await;
     }
     assert!(order("skip hbu", first_ms).await.is_err_and(|text| text.contains("the ingesters know hub")));
+    assert!(order("skip hub", first_ms + 3_600_000).await.is_err_and(|text| text.contains("in the future")));
     // The senders are stuck on the first time, and the other lies between two that wait.
     order("skip hub", times_ms[2]).await.expect("an order");
     order("skip hub", first_ms).await.expect("an order");

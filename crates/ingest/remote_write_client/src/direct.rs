@@ -17,6 +17,9 @@ use crate::{RemoteItem, RemoteValue, RemoteWriteError, encode, endpoint};
 /// How Prometheus refuses native histograms. Its status is 500, but no repeat can succeed, and it stores none of the request.
 const HISTOGRAMS_DISABLED: &str = "native histograms are disabled";
 
+/// A body that is no protobuf message, so that every receiver refuses it.
+const INVALID_BODY: &[u8] = &[0xff];
+
 /// Writes the body of a request.
 type RequestEncoder<'a> = &'a (dyn Fn(RemoteWriteMessage, &[RemoteItem]) -> Vec<u8> + Sync);
 
@@ -154,6 +157,9 @@ impl DirectClient {
         if self.config.is_from_storage && matches!(result, SendResult::Refused(_, 0)) {
             result = self.confirm_refusal(message, &bytes).await;
         }
+        if matches!(result, SendResult::UnknownMessage(_)) {
+            result = self.fall_back(result, &bytes).await;
+        }
         let (reason, written) = match result {
             SendResult::Stored(Some(written)) if written < total => {
                 ("the receiver reported success but did not store all samples".to_owned(), written)
@@ -183,31 +189,55 @@ impl DirectClient {
         }
     }
 
-    /// Sends one request, and learns the receiver's protocol from the response.
+    /// Changes to remote write 1.0 after a request of 2.0 was not understood. Returns what is then known of that request.
+    async fn fall_back(&self, mut result: SendResult, bytes: &[u8]) -> SendResult {
+        // With 1.0 any 200 moves a position, so it must be known that a receiver answers, and not a proxy that accepts everything.
+        if self.config.is_from_storage {
+            match self.sender.send(RemoteWriteMessage::V1, INVALID_BODY).await {
+                Err(error) => return SendResult::Later(service::chain(&error), None),
+                Ok(response) if response.status.is_success() => {
+                    let reason = "even an invalid request is accepted, and nothing is reported as written: \
+                                  check what answers at the URL, or remove protobuf_message";
+                    return SendResult::Later(reason.to_owned(), None);
+                }
+                // The way may have been repaired between the two requests.
+                Ok(_) => result = self.exchange(RemoteWriteMessage::V2, bytes).await,
+            }
+        }
+        match result {
+            SendResult::UnknownMessage(ref error) => {
+                if std::mem::replace(&mut *self.protocol.lock(), ReceiverProtocol::V1) != ReceiverProtocol::V1
+                {
+                    warn!(
+                        remote = self.config.name,
+                        error, "receiver does not support remote write 2.0; using 1.0"
+                    );
+                }
+                result
+            }
+            // This refusal is not confirmed yet.
+            SendResult::Refused(reason, 0) => SendResult::Later(reason, None),
+            _ => result,
+        }
+    }
+
+    /// Sends one request, and notes if the receiver reports counts.
     async fn exchange(&self, message: RemoteWriteMessage, bytes: &[u8]) -> SendResult {
         let response = match self.sender.send(message, bytes).await {
             Ok(response) => response,
             // Even a missing secret file may come back, so retry.
             Err(error) => return SendResult::Later(service::chain(&error), None),
         };
-        let policy = RetryPolicy::from_config(&self.config);
-        if message == RemoteWriteMessage::V1 {
-            return judge(response, ReceiverProtocol::V1, policy);
+        if message == RemoteWriteMessage::V2 && response.written.is_some() {
+            self.expect_counts();
         }
-        let mut protocol = self.protocol.lock();
-        if response.written.is_some() {
-            *protocol = ReceiverProtocol::ConfirmedV2;
-        }
-        // Another request has caused the fallback meanwhile, but this one still was of 2.0.
-        if *protocol == ReceiverProtocol::V1 {
-            return judge(response, ReceiverProtocol::UnconfirmedV2, policy);
-        }
-        let result = judge(response, *protocol, policy);
-        if let SendResult::UnknownMessage(error) = &result {
-            warn!(remote = self.config.name, error, "receiver does not support remote write 2.0; using 1.0");
-            *protocol = ReceiverProtocol::V1;
-        }
-        result
+        let protocol = match message {
+            RemoteWriteMessage::V1 => ReceiverProtocol::V1,
+            RemoteWriteMessage::V2 if self.expects_counts() => ReceiverProtocol::ConfirmedV2,
+            // Also if another request has caused the fallback meanwhile, since this one still was of 2.0.
+            RemoteWriteMessage::V2 => ReceiverProtocol::UnconfirmedV2,
+        };
+        judge(response, protocol, RetryPolicy::from_config(&self.config))
     }
 
     /// Sends metadata once, as remote write 1.0: version 2.0 attaches it to series, which other shards may hold.

@@ -42,6 +42,8 @@ pub(super) struct WriteResponse {
     pub(super) after: Option<Duration>,
     /// `None` when the receiver does not say.
     pub(super) written: Option<u64>,
+    /// Whether the body is a web page, such as that of a login or of maintenance.
+    pub(super) is_page: bool,
     pub(super) text: String,
 }
 
@@ -111,10 +113,13 @@ impl RemoteSender {
         let status = response.status();
         let after = retry_after(response.header(RETRY_AFTER), Timestamp::from(model::TimestampMs::now()));
         let written = WRITTEN.map(|name| response.header(HeaderName::from_static(name)).to_owned());
+        let is_html = response.header(CONTENT_TYPE).starts_with("text/html");
         // The status says all that matters, even if the text breaks off.
         let text = session.read(response, RESPONSE_BYTES_MAX).await.unwrap_or_default();
+        // Some frameworks call any text HTML, even a receiver's "OK".
+        let is_page = is_html && text.trim_ascii_start().starts_with(b"<");
         let text = summarize(&String::from_utf8_lossy(&text)).to_owned();
-        Ok(WriteResponse { status, after, written: sum_of_written(&written), text })
+        Ok(WriteResponse { status, after, written: sum_of_written(&written), is_page, text })
     }
 }
 

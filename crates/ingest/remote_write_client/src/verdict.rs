@@ -62,10 +62,15 @@ pub(super) enum SendResult {
 }
 
 pub(super) fn judge(response: WriteResponse, protocol: ReceiverProtocol, policy: RetryPolicy) -> SendResult {
-    let WriteResponse { status, after, written, text } = response;
+    let WriteResponse { status, after, written, is_page, text } = response;
     let lacks_counts = protocol == ReceiverProtocol::ConfirmedV2 && written.is_none();
     if status.is_success() {
         return match written {
+            // No receiver answers with a page, so a proxy or a wrong URL has swallowed the samples.
+            None if is_page => SendResult::Later(
+                format!("{status} with the web page {text:?}: check what answers at the URL"),
+                after,
+            ),
             // The written counts are not specified for 1.0, and some receivers get them wrong.
             _ if protocol == ReceiverProtocol::V1 => SendResult::Stored(None),
             Some(_) => SendResult::Stored(written),
@@ -130,7 +135,8 @@ mod tests {
         ] {
             let status = StatusCode::from_u16(status).expect("a status");
             let results = [RetryPolicy::Queued { retries_429: false }, RetryPolicy::Stored].map(|policy| {
-                let response = WriteResponse { status, after: None, written, text: String::new() };
+                let response =
+                    WriteResponse { status, after: None, written, is_page: false, text: String::new() };
                 match judge(response, protocol, policy) {
                     SendResult::Stored(None) => "all stored".to_owned(),
                     SendResult::Stored(Some(count)) => format!("{count} stored"),

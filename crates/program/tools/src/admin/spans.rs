@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use api::{ClusterStatus, ReceiverStatus};
 use cluster::{ClusterLevel, ControlState};
-use model::{ErrorKind, ShardId};
+use model::{ErrorKind, ShardId, TimestampMs};
 use proto::control::SpanRequest;
 use proto::control::sending_client::SendingClient;
 use proto::error::kind_of_status;
@@ -21,6 +21,9 @@ use crate::tools::EarlyStop;
 
 /// How long one replica may take to commit or refuse an order.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// No stored sample is further ahead of the clock, so a later time is a mistake, such as a wrong time zone.
+const FUTURE_MS_MAX: i64 = 600_000;
 
 #[derive(Clone, Copy)]
 enum SpanOrder {
@@ -64,7 +67,8 @@ pub(super) async fn resend(
     let mut skipped = receivers.iter().filter_map(|receiver| receiver.skipped);
     if skipped.any(|(from_ms, until_ms)| from_ms <= span.end_ms && until_ms >= span.start_ms) {
         let text = format!(
-            "the resend has ended, but {} may lack samples of this span: the ingesters log why as \"stored samples skipped\"",
+            "the resend has ended, but {} may lack samples of this span: SKIPPED shrinks only from its ends, so send all of it; \
+             the ingesters log new refusals as \"stored samples skipped\"",
             span.receiver
         );
         return Err(FatalError::failed(text).into());
@@ -135,6 +139,9 @@ async fn order_all_shards(
 ) -> Result<OrderIndexes, EarlyStop> {
     if span.start_ms > span.end_ms {
         return Err(FatalError::usage("--start is after --end").into());
+    }
+    if span.end_ms > TimestampMs::now() + FUTURE_MS_MAX {
+        return Err(FatalError::usage("--end is in the future: give a time that has passed").into());
     }
     let state = admin.contact.state().await?;
     let needed = ClusterLevel::SEND_ORDERS;
