@@ -11,7 +11,7 @@
 //! a blocked query, a reservation, a tenant's metadata and exemplar, the border of an external label, and a downsampled sample on an interval's border.
 //! From level 6 on it has a scraper's report of its jobs, the progress of a recording rule, and the wanted number of replicas.
 //! A second directory then has a log that removes deleted series from full heads.
-//! From level 7 on, the limits in the first one exempt ended series.
+//! From level 7 on, the limits in the first one exempt ended series. From level 8 on, its progress says whether the ruler went on.
 //! `stores_a_directory_with_replacements` writes a third, with a replacement that stands and one that was undone.
 //! `stores_a_directory_with_uploads` writes a fourth, with an uploaded rule group and a deleted one.
 //! `stores_a_directory_with_a_backlog` writes a fifth, with samples that a receiver of remote write still lacks, in a snapshot and after it.
