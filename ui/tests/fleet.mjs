@@ -9,7 +9,7 @@ import { norn, play } from './browser.mjs';
 
 const rows = (page) => page.getByRole('group', { name: 'Alerts of Errors' }).locator('tbody tr');
 const row = (page, cluster) => rows(page).filter({ hasText: `cluster="${cluster}"` });
-const states = async (origin) => (await (await fetch(`${origin}/api/v2/alerts`)).json()).map(({ status }) => status.state);
+const states = async (origin) => (await (await fetch(`${origin}/api/v2/alerts?filter=alertname%3DErrors`)).json()).map(({ status }) => status.state);
 
 await play({
   async 'see one rule of both clusters, and filter by either'(page, look) {
@@ -22,7 +22,8 @@ await play({
     await row(page, 'us').waitFor({ state: 'detached' });
     await row(page, 'eu').getByRole('link', { name: 'Silence', exact: true }).waitFor();
     await page.goto(`${norn}/alerts?clusters=us`);
-    await page.getByText('1 alert in 1 group').waitFor();
+    await row(page, 'us').waitFor();
+    assert.equal(await row(page, 'eu').count(), 0);
     assert.equal(await page.getByText(/^Undelivered/).count(), 0);
   },
 
