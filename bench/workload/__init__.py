@@ -5,6 +5,7 @@ kubernetes  the data set for kube-prometheus
 data_sets   the other data sets, and the list of all
 files       reads rule files and dashboards
 suites      the queries
+objectives  generated rules
 
 For queries.py:
 
