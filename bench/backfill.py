@@ -23,8 +23,7 @@ from harness.cluster import LocalCluster
 from harness.command import parser_of, print_columns
 from harness.processes import Lab
 from harness.systems import System
-from history_blocks import Chunk, body_of, chunk_of
-from long_ranges_blocks import CHUNK_SAMPLES, DAY_MS, MINUTE_MS, labels_of, write_blocks
+from prometheus_blocks import CHUNK_SAMPLES, DAY_MS, MINUTE_MS, Chunk, body_of, chunk_of, labels_of, write_blocks
 
 WINDOWS = ["5m", "30m", "1h", "2h", "6h", "1d", "3d"]
 RATIO = "slo:sli_error:ratio_rate"

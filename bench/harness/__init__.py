@@ -3,7 +3,7 @@
 command     the usual flags, and tables in Markdown
 processes   a directory and ports for one measurement; starting, waiting, processor time and memory
 systems     Norn standalone and the peers
-cluster     a Norn cluster of any size, and the one that `norn cluster` starts
+cluster     a Norn cluster of any size
 usage       processor time and memory of each role, over time
 client      HTTP: queries, remote write and metrics
 wire        protobuf and snappy

@@ -1,9 +1,6 @@
 """Norn clusters on 127.0.0.1, with a directory as their bucket."""
 
 import json
-import os
-import re
-import signal
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -14,8 +11,6 @@ from .systems import System
 
 LISTENERS = ("grpc", "http", "otlp")
 ZONES = 3
-# Two for each process of `norn cluster`, and three for an ingester.
-LAUNCHED_PORTS = 24
 
 
 class LocalCluster(System):
@@ -77,54 +72,3 @@ class LocalCluster(System):
     def is_settled(self) -> bool:
         shards = self.shards()
         return bool(shards) and all(shard["settled"] for shard in shards)
-
-
-class LaunchedCluster(System):
-    """The processes of `norn cluster`, under the names in its table. Each can be stopped, and started with another binary."""
-
-    def __init__(self, lab: Lab, norn: str, name: str = "launched") -> None:
-        super().__init__(lab, name)
-        address = lab.address()
-        flags = [
-            f"--data.dir={self.home}/data",
-            f"--web.listen-address={address}",
-            f"--cluster.base-port={lab.ports(LAUNCHED_PORTS)}",
-        ]
-        # Those that are still the launcher's children.
-        self.launched: dict[str, int] = {}
-        self.grpc: dict[str, str] = {}
-        self.file("launcher.log", "")
-        self.spawn("launcher", [norn, "cluster", *flags])
-        lab.callback(self.stop_launcher)
-        self.wait("the launcher's table", lambda: "ready in" in self.log("launcher"))
-        for member, pid, grpc, http in re.findall(
-            r"^\w+ +(\S+) +(\d+) +(\S+) +\S*?(127[\d.:]+)", self.log("launcher"), re.MULTILINE
-        ):
-            self.launched[member] = int(pid)
-            self.grpc[member] = grpc
-            self.urls[member] = f"http://{http}"
-            words = Path(f"/proc/{pid}/cmdline").read_text().split("\0")[:-1]
-            # With that flag a process exits unless the launcher is its parent.
-            self.commands[member] = [word for word in words if not word.startswith("--launcher.pid")]
-        self.url = f"http://{address}"
-        self.write_urls = [f"{self.urls[f'ingester-{number}']}/api/v1/write" for number in range(3)]
-
-    def stop_launcher(self) -> None:
-        """Stops everything with SIGTERM, so that the launcher waits for its children."""
-        self.stop(how=signal.SIGTERM)
-
-    def pids(self, *names: str) -> list[int]:
-        known = self.launched | {name: process.pid for name, process in self.running.items()}
-        return [known[name] for name in names or known]
-
-    def stop_member(self, name: str, how: signal.Signals) -> None:
-        if name in self.running:
-            self.stop(name, how=how)
-            return
-        pid = self.launched.pop(name)
-        os.kill(pid, how)
-        self.wait_for_exit([pid])
-
-    def start_member(self, name: str, norn: str) -> None:
-        self.spawn(name, [norn, *self.commands[name][1:]])
-        self.wait_ready(name)

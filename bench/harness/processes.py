@@ -52,15 +52,6 @@ def is_free(port: int) -> bool:
     return True
 
 
-def is_running(pid: int) -> bool:
-    try:
-        status = Path(f"/proc/{pid}/status").read_text()
-    except OSError:
-        return False
-    # A process looks like a zombie as soon as its first thread has exited.
-    return "State:\tZ" not in status or "Threads:\t1\n" not in status
-
-
 class Processes:
     """Named processes with a directory for their files and logs. A method that takes names means all if it gets none."""
 
@@ -117,10 +108,6 @@ class Processes:
             time.sleep(self.lab.poll_seconds)
         sys.exit(f"{self.name}: waited {WAIT_SECONDS_MAX} s for {what}. {last_error}")
 
-    def wait_for_exit(self, pids: Sequence[int]) -> None:
-        """Waits for processes that are the children of another."""
-        self.wait("the exit of processes", lambda: not any(map(is_running, pids)))
-
     def pids(self, *names: str) -> list[int]:
         return [self.running[name].pid for name in names or self.running]
 
@@ -140,11 +127,6 @@ class Processes:
         """Resets VmHWM to the present resident memory."""
         for pid in self.pids():
             Path(f"/proc/{pid}/clear_refs").write_text("5")
-
-    def disk_bytes(self, *names: str) -> int:
-        # Files come and go meanwhile, which du reports and survives.
-        sizes = subprocess.run(["du", "-sk", *(names or ["."])], cwd=self.home, capture_output=True, text=True, check=False)
-        return 1024 * sum(int(line.split()[0]) for line in sizes.stdout.splitlines())
 
     def cost(self, work: Callable[[], object], idle_cores: float = 0) -> float:
         """Returns the processor seconds of some work, less what the processes would have used without it."""
