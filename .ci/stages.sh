@@ -3,12 +3,17 @@
 #
 # The caller defines a function stage_NAME for each stage, and these lists:
 #   stages              run in turn. Those of an entry such as a+b run side by side
+#   lanes               run side by side after those. Each is a niceness, and then a list like `stages`
 #   background_stages   run in turn beside all those, with the processor time that they leave
 
+lanes=()
 background_stages=()
 # A stage that hangs is killed after this time, or after its own in the second list.
 stage_minutes_max=1440
 declare -A slow_stage_minutes_max=()
+script=.ci/$(basename "$0")
+# Whether each stage gets a network of its own, so that no two meet on a port. It can then download nothing.
+is_isolated=false
 # A file for each stage that has ended, with its result and its seconds.
 results=$CARGO_TARGET_DIR/results/$(basename "$0")
 
@@ -42,7 +47,12 @@ run_stage() {
         stage_pid=$BASHPID
         # The inner shell exits at once, so this is no child of the stage, and outlives it.
         (enforce_deadline "$1" "$stage_pid" &)
-        "stage_$1"
+        if $is_isolated; then
+            # shellcheck disable=SC2016
+            unshare --net sh -c 'ip link set lo up && exec "$@"' sh "$script" --isolated "$1"
+        else
+            "stage_$1"
+        fi
     )
     status=$?
     set -e
@@ -51,42 +61,45 @@ run_stage() {
     echo "==== $1 $result"
 }
 
-# usage: start_aside NICENESS STAGE...; the output goes to a file, so that it is not mixed with that of others.
-start_aside() {
-    local stage
-    # In a process group of its own, so that an interruption ends its compilers and servers too.
+# usage: run_lane NICENESS ENTRY...; a stage's output is printed when it ends, so that it is not mixed with that of others.
+run_lane() {
+    local entry stage
+    [ "$1" -eq 0 ] || renice -n "$1" -p "$BASHPID" >/dev/null
+    for entry in "${@:2}"; do
+        for stage in ${entry//+/ }; do
+            (
+                run_stage "$stage" >"$results/$stage.log" 2>&1
+                flock "$results" cat "$results/$stage.log"
+            ) &
+        done
+        wait
+    done
+}
+
+# Runs a lane in a process group of its own, so that an interruption ends its compilers and servers too.
+start_lane() {
     set -m
     (
-        [ "$1" -eq 0 ] || renice -n "$1" -p "$BASHPID" >/dev/null
-        for stage in "${@:2}"; do run_stage "$stage" >"$results/$stage.log" 2>&1; done
+        set +m
+        run_lane "$@"
     ) </dev/null &
     set +m
 }
 
-# usage: finish_aside PID STAGE...
-finish_aside() {
-    local stage
-    # A stage that was killed has no result, which the table shows.
-    wait "$1" || true
-    for stage in "${@:2}"; do cat "$results/$stage.log" || true; done
-}
-
 run_all() {
-    local entry background together stage
-    local -A pids
+    local lane
     trap 'for job in $(jobs -p); do kill -- "-$job" 2>/dev/null || true; done' EXIT
-    start_aside 19 "${background_stages[@]}"
-    background=$!
-    for entry in "${stages[@]}"; do
-        IFS=+ read -ra together <<<"$entry"
-        for stage in "${together[@]:1}"; do
-            start_aside 0 "$stage"
-            pids[$stage]=$!
-        done
-        run_stage "${together[0]}"
-        for stage in "${together[@]:1}"; do finish_aside "${pids[$stage]}" "$stage"; done
+    echo "the output of stages that still run is in $results"
+    start_lane 19 "${background_stages[@]}"
+    start_lane 0 "${stages[@]}"
+    # A stage that was killed has no result, which the table shows.
+    wait $! || true
+    if unshare --net ip link set lo up 2>/dev/null; then is_isolated=true; fi
+    for lane in "${lanes[@]}"; do
+        # shellcheck disable=SC2086
+        start_lane $lane
     done
-    finish_aside "$background" "${background_stages[@]}"
+    wait
 }
 
 has_passed() {
@@ -110,7 +123,11 @@ report() {
 # Runs the stages that are named, or all. With --failed, those that have not passed since the last whole run began.
 run_stages() {
     local stage all
-    IFS=' +' read -ra all <<<"${stages[*]} ${background_stages[*]}"
+    if [ "${1:-}" = --isolated ]; then
+        "stage_$2"
+        return
+    fi
+    IFS=' +' read -ra all <<<"${stages[*]} ${lanes[*]#* } ${background_stages[*]}"
     use_target_dir "$CARGO_TARGET_DIR"
     [ $# -gt 0 ] || rm -rf "$results"
     mkdir -p "$results"
