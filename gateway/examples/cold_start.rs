@@ -163,6 +163,7 @@ async fn select(
         catalogue_version: 0,
         for_rule: false,
         for_grafana_rule: false,
+        small_series_max: 0,
         of: Some(Of::Blocks(BlockScope { ids: vec![meta.id.to_string()] })),
     };
     let request =

@@ -58,7 +58,7 @@ impl SeriesSelector for BlocksOfRequest {
         let part = |BlockSeries { labels, chunks }| PartSeries { labels, chunks };
         let parts: Vec<PartSeries> = series.into_iter().map(part).collect();
         reservation.resize(parts.iter().map(PartSeries::size_bytes).sum())?;
-        let series = merge_series(vec![parts], &self.external, &request.matchers).await?;
+        let series = merge_series(vec![parts], &self.external, &request.matchers, memory.work_pool()).await?;
         Ok(SeriesSet { series, warnings: Vec::new(), memory: Some(Arc::new(reservation)), coarse })
     }
 }

@@ -127,7 +127,8 @@ impl SelectQuery {
             // The series of a single block are sorted and distinct already.
             Ok([(_, series)]) => series,
             Err(parts) => {
-                let merged = service::blocking(move || merge_blocks(parts)).await;
+                let merged =
+                    service::WorkSize::Large.run_in(memory.work_pool(), move || merge_blocks(parts)).await;
                 merged.map_err(|error| {
                     status(ErrorKind::Internal, format!("merging blocks was aborted: {error}"))
                 })?

@@ -14,7 +14,7 @@ use storage::{MemoryReservation, QueryMemory, SelectRequest, SeriesSet, StorageE
 use tonic::Status;
 
 use crate::reads::HeadRead;
-use crate::store_service::threads::DashboardThreads;
+use crate::store_service::size::ReadSize;
 use crate::store_service::work::{HEADS_IN_FLIGHT_MAX, HeadTask};
 
 /// The heads of one request.
@@ -24,7 +24,7 @@ pub(crate) struct HeadsOfRequest {
     pub(crate) external: Arc<ExternalLabels>,
     pub(crate) forms: Arc<FormReport>,
     pub(crate) series_max: usize,
-    pub(crate) threads: Option<DashboardThreads>,
+    pub(crate) size: ReadSize,
 }
 
 /// The series that a select has found in one head, with external labels.
@@ -51,7 +51,8 @@ impl HeadsOfRequest {
         let external = Arc::clone(&self.external);
         let size = WorkSize::small_if(head.selects_quickly(&matchers));
         let memory = memory.clone();
-        let task = HeadTask { head: Arc::clone(head), from_ms, size, threads: self.threads.clone() };
+        let task = HeadTask { head: Arc::clone(head), from_ms, size, pool: memory.work_pool() };
+        self.size.check(&task, &matchers).await?;
         let work = task.run(move |head| {
             let selection =
                 selections.selection(head, &matchers, external.label_set(), range, from_ms, &memory)?;
@@ -84,6 +85,7 @@ fn collect_series(
         }
         series.extend(slice.into_iter().map(|HeadSeries { labels, chunks }| PartSeries { labels, chunks }));
         reservation.grow(series[count_before..].iter().map(PartSeries::size_bytes).sum())?;
+        storage::take_turns();
     }
     Ok((series, reservation))
 }
@@ -120,9 +122,9 @@ impl SeriesSelector for HeadsOfRequest {
             self.forms.add(request, form)?;
         }
         let series = if may_have_former {
-            merge_series(parts, &self.external, &request.matchers).await?
+            merge_series(parts, &self.external, &request.matchers, memory.work_pool()).await?
         } else {
-            merge_attached(parts, &self.external, &request.matchers).await?
+            merge_attached(parts, &self.external, &request.matchers, memory.work_pool()).await?
         };
         Ok(SeriesSet { series, warnings: Vec::new(), memory: Some(Arc::new(reservation)), coarse: None })
     }

@@ -70,7 +70,12 @@ impl HeadRead {
         // This replica does not see what changes in the new shard.
         let border_ms = self.unknown_split.map_or(TimestampMs::MAX, |(_, border_ms)| border_ms);
         let unchanged_until_ms = changes.unchanged_until_ms.min(border_ms.0);
-        ShardChanges { late: ranges.map(to_wire).collect(), unchanged_until_ms, ..changes }
+        ShardChanges {
+            late: ranges.map(to_wire).collect(),
+            unchanged_until_ms,
+            is_current: self.how != How::Stale,
+            ..changes
+        }
     }
 
     /// Checks that the caller knows all shards that have this shard's series up to a time.

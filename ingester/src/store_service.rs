@@ -4,7 +4,7 @@
 //! 1. `crate::reads` admits it for each shard that it names. If one shard refuses, the whole request fails, and the querier
 //!    reads the shards one by one.
 //! 2. The heads are read: `select` sends samples, `lists` labels, and `crate::evaluate` feeds a fragment of a query to the engine.
-//!    `work` keeps large reads off the async threads.
+//!    `size` refuses large reads that were admitted as small, and `work` keeps the others off the async threads.
 //! 3. The response ends with how each head was read ([`Served`]), from which the querier learns of leaders and of stale reads.
 //!
 //! A streamed response begins after the first step. The querier turns to other replicas while a response has not begun, so a
@@ -12,7 +12,7 @@
 
 mod lists;
 mod select;
-pub(crate) mod threads;
+pub(crate) mod size;
 pub(crate) mod work;
 
 use std::pin::Pin;
@@ -43,7 +43,7 @@ use tonic::{Request, Response, Status};
 
 use self::lists::HeadListing;
 use self::select::HeadSelect;
-use self::threads::DashboardThreads;
+use self::size::ReadSize;
 use self::work::{HeadTask, refuse_read, run_on_heads};
 use crate::evaluate::HeadsOfRequest;
 use crate::limits::series_use::SeriesUse;
@@ -74,9 +74,6 @@ pub(crate) struct StoreService {
     engine: Engine,
     selections: Arc<SelectionCache>,
     series_use: Arc<SeriesUse>,
-    select_threads: DashboardThreads,
-    /// Apart from those of selects, so that slow graphs do not block the editor's completion.
-    list_threads: DashboardThreads,
 }
 
 impl StoreService {
@@ -85,14 +82,7 @@ impl StoreService {
         let share_bytes = engine.config().memory_bytes_total_max / SELECTION_CACHE_SHARE;
         let selections = Arc::new(SelectionCache::new(share_bytes.min(SELECTION_CACHE_BYTES_MAX)));
         engine.memory().add_cache(&selections);
-        Self {
-            reads,
-            engine,
-            selections,
-            series_use,
-            select_threads: DashboardThreads::new(),
-            list_threads: DashboardThreads::new(),
-        }
+        Self { reads, engine, selections, series_use }
     }
 
     /// Returns the memory of a read that is not evaluated here. It shares that of this process's queries; the limit of one query is
@@ -118,8 +108,7 @@ impl StoreService {
         read: impl Fn(&Head, &mut MemoryReservation) -> Result<T, HeadError> + Send + Sync + 'static,
     ) -> Result<(Vec<T>, Vec<MemoryReservation>), Status> {
         let memory = self.memory_for(reader);
-        let threads = self.list_threads.limit_for(reader);
-        let tasks = reads.iter().map(|read| HeadTask::for_all_samples(&read.head, threads.clone())).collect();
+        let tasks = reads.iter().map(|read| HeadTask::for_all_samples(&read.head, reader)).collect();
         let parts = run_on_heads(tasks, move |head| {
             let mut reservation = memory.empty();
             Ok((read(head, &mut reservation)?, reservation))
@@ -137,7 +126,6 @@ impl StoreService {
             limit: limit_from_wire(request.limit),
             form: request.form(),
             memory: self.memory_for(reader),
-            threads: self.list_threads.limit_for(reader),
             reader,
             reads: self.admit_reads(request.scope).await?,
         })
@@ -215,18 +203,19 @@ impl Store for StoreService {
         let request = request.into_inner();
         let matchers = matchers_from_wire(&request.matchers).await?;
         let reader = reader_from_wire(request.scope.as_ref());
+        let size = ReadSize::from_scope(request.scope.as_ref());
         let reads = self.admit_reads(request.scope).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
         let heads = reads.iter().map(|read| read.heads(range)).collect::<Result<_, _>>()?;
         let (frames, stream) = mpsc::channel(FRAMES_MAX);
         let select = HeadSelect {
             selections: Arc::clone(&self.selections),
-            matchers: Arc::new(matchers),
+            matchers: matchers.into(),
             range,
             newest_only: request.newest_only,
             limit: limit_from_wire(request.series_limit).unwrap_or(SERIES_MAX),
             memory: self.memory_for(reader),
-            threads: self.select_threads.limit_for(reader),
+            size,
             reader,
             frames,
         };
@@ -243,6 +232,7 @@ impl Store for StoreService {
             request.into_inner();
         let former = former_labels.into_iter().map(|label| (label.name, label.value));
         let reader = reader_from_wire(scope.as_ref());
+        let size = ReadSize::from_scope(scope.as_ref());
         let engine = self.engine.for_reader(reader);
         let reads = Arc::new(self.admit_reads(scope).await?);
         let forms = Arc::new(FormReport::new(compares_forms));
@@ -254,7 +244,7 @@ impl Store for StoreService {
                 ExternalLabels::new(&external_labels.into_iter().collect()).with_former(former),
             ),
             series_max: limit_from_wire(series_limit).unwrap_or(SERIES_MAX),
-            threads: self.select_threads.limit_for(reader),
+            size,
         };
         // The evaluation runs inside the stream. So the response begins at once, and a long one is not taken for silence.
         let evaluation = async move {
@@ -345,8 +335,7 @@ impl Store for StoreService {
         for read in &reads {
             let series_use = Arc::clone(&self.series_use);
             let shard = read.shard();
-            let task =
-                HeadTask::for_all_samples(&read.head, self.list_threads.limit_for(ReaderClass::Dashboard));
+            let task = HeadTask::for_all_samples(&read.head, ReaderClass::Dashboard);
             let part = task.run(move |head| Ok(series_use.respond(shard, head, values_max))).await;
             let part = part.map_err(|error| refuse_read(ReaderClass::Dashboard, &error))?;
             total.label = part.label;

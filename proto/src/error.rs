@@ -92,6 +92,8 @@ const KIND_KEY: &str = "norn-error-kind";
 const LEADER_KEY: &str = "norn-leader";
 /// Metadata key that marks a read which was refused for lack of memory.
 const MEMORY_KEY: &str = "norn-memory-short";
+/// Metadata key that marks a read which was refused as large.
+const LARGE_KEY: &str = "norn-large-read";
 
 /// Creates a gRPC status from a kind and a message.
 pub fn status(kind: ErrorKind, message: impl Into<String>) -> Status {
@@ -121,6 +123,18 @@ pub fn memory_short(message: impl Into<String>) -> Status {
 /// Returns whether a status is a [`memory_short`] response.
 pub fn is_memory_short(status: &Status) -> bool {
     status.metadata().contains_key(MEMORY_KEY)
+}
+
+/// Creates the response to a read that matches more than its `small_series_max`.
+pub fn large_read() -> Status {
+    let mut status = status(ErrorKind::Unavailable, "the read is large, and must be admitted as such");
+    status.metadata_mut().insert(LARGE_KEY, MetadataValue::from_static("1"));
+    status
+}
+
+/// Returns whether a status is a [`large_read`] response.
+pub fn is_large_read(status: &Status) -> bool {
+    status.metadata().contains_key(LARGE_KEY)
 }
 
 /// Returns the leader's address from a [`not_leader`] response.

@@ -218,6 +218,7 @@ pub(crate) fn request_scope(options: ViewOptions<'_>, of: Of) -> Scope {
         of: Some(of),
         for_rule: reader == ReaderClass::Rule,
         for_grafana_rule: reader == ReaderClass::GrafanaRule,
+        small_series_max: options.admission.small_series_max().unwrap_or(0),
     }
 }
 

@@ -197,7 +197,7 @@ impl FanOut {
                 "only clusters of Norn are served to other clusters",
             )),
         });
-        let series = merge::side_by_side(encoded.collect::<Result<_, _>>()?).await?;
+        let series = merge::side_by_side(encoded.collect::<Result<_, _>>()?, memory.work_pool()).await?;
         self.check_total(request, series.chunk_by(|a, b| a.labels == b.labels).count())?;
         warnings.extend(self.warnings());
         Ok(PartSet { series, warnings, memory, coarse })

@@ -47,6 +47,10 @@ service::metrics! {
         blocked: Counter = "norn_querier_queries_blocked",
         /// Range queries that reused steps from the result cache
         cache_hits: Counter = "norn_query_result_cache_hits",
+        /// Queries that got the answer of an equal query
+        shared: Counter = "norn_query_shared_answers",
+        /// Requests that a leader found large, so that their query moved to the lane of large ones
+        pub(crate) large_reads: Counter = "norn_querier_large_reads",
         /// Responses from shard heads, by the role of the replica
         reads: Family<ReadLabels, Counter> = "norn_querier_head_reads",
         leader_reads: Counter => reads.get_or_create_owned(&ReadLabels { by: "leader" }),
@@ -188,6 +192,7 @@ impl QueryObserver for QuerierMetrics {
     fn finished(&self, report: &QueryReport) {
         self.running.dec();
         self.blocked.inc_by(u64::from(report.is_blocked));
+        self.shared.inc_by(u64::from(report.is_shared));
         self.samples.inc_by(report.samples_read);
         self.cache_hits.inc_by(u64::from(report.reused_steps > 0));
         self.queued_seconds.observe(report.queued.as_secs_f64());

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::{QueryObserver, QueryReport, RequestOrigin};
+use api::{QueryObserver, QueryOrigin, QueryReport, RequestOrigin};
 use jiff::Timestamp;
 use model::TimestampMs;
 use parking_lot::Mutex;
@@ -133,6 +133,12 @@ fn line(report: &QueryReport, now: TimestampMs, ids: Option<(String, String)>) -
     }
     if let Some(caller) = &report.caller {
         line["caller"] = json!({ "name": caller, "tenant": report.tenant.as_deref() });
+    }
+    if *report.sender != QueryOrigin::default() {
+        line["origin"] = json!(*report.sender);
+    }
+    if let Some((file, name)) = report.sender.rule_group.split_once(';') {
+        line["ruleGroup"] = json!({ "file": file, "name": name });
     }
     if let Some(origin) = &report.origin {
         let RequestOrigin { client_ip, method, path, .. } = &**origin;

@@ -180,6 +180,7 @@ impl QuerierRole {
             usage: self.usage.clone().map(|sender| sender as _),
             status: self.config.status.clone(),
             metrics: Arc::new(move || metrics.encode()),
+            has_state: self.is_member(),
             admin: self.admin().map(|deletes| deletes as _),
         })
         .merge(ui::routes())

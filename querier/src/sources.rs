@@ -9,6 +9,7 @@
 //! one is away, limits on the total, and merging. The trait has no default methods, so that a new feature cannot be lost in one kind
 //! of source without a word. `tests/end_to_end/sources.rs` holds all kinds to one contract.
 
+pub(crate) mod asked;
 mod callers;
 mod cluster;
 mod connections;

@@ -73,6 +73,7 @@ impl LiveQueriers {
         time_ms: TimestampMs,
     ) -> Result<Vec<QuerySample>, RulerError> {
         let request = &InstantRequest {
+            group: self.key.clone(),
             query: query.to_owned(),
             time_ms: time_ms.0,
             scope: self.scope().into(),

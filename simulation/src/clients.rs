@@ -297,8 +297,13 @@ async fn select(
     let channel =
         session.connector().channel(address).map_err(|error| Status::internal(service::chain(&error)))?;
     let mut client = StoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let scope =
-        Scope { catalogue_version, for_rule: false, for_grafana_rule: false, of: Some(Of::Shard(scope)) };
+    let scope = Scope {
+        catalogue_version,
+        for_rule: false,
+        for_grafana_rule: false,
+        small_series_max: 0,
+        of: Some(Of::Shard(scope)),
+    };
     let request = SelectRequest {
         scope: Some(scope),
         matchers: matchers_to_wire(&[Matcher::equal("__name__", METRIC)]),

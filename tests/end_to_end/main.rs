@@ -102,5 +102,6 @@ mod undo;
 mod unknown_state;
 mod unpublished_blocks;
 mod upgrades;
+mod viewers;
 mod web_auth;
 mod wide_reads;

@@ -3,7 +3,9 @@
 
 use serde_json::Value;
 
-use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, norn_command, now_ms, series, until};
+use crate::harness::{
+    ApiClient, LocalCluster, NornProcess, RemoteWriter, free_ports, norn_command, now_ms, series, until,
+};
 
 const WINDOW_MS: i64 = 20_000;
 const SCRAPE_MS: i64 = 2000;
@@ -143,4 +145,94 @@ async fn by_default_only_large_graphs_are_cached() {
         assert_eq!(second["explain"].get("cachedSteps").is_some(), is_reused, "{query}");
         assert_eq!(second["result"], first["result"], "{query}");
     }
+}
+
+/// Checks a graph with its annotations against an uncached one, and returns whether it reused steps.
+async fn reuses_steps(api: &ApiClient, query: &str, end_ms: i64) -> bool {
+    let [start, end] = [end_ms - 2 * WINDOW_MS, end_ms].map(seconds);
+    let path = format!("/api/v1/query_range?query={query}&start={start}&end={end}&step=2");
+    let expected = until("a complete answer", async || {
+        let answer = api.json(&format!("{path}&nocache=1")).await?;
+        if answer["status"] == "success" && answer["warnings"].is_null() {
+            Ok(answer)
+        } else {
+            Err(answer.to_string())
+        }
+    })
+    .await;
+    let hits = api.own_metric("norn_query_result_cache_hits_total").await;
+    assert_eq!(api.json(&path).await, Ok(expected), "{path}");
+    api.own_metric("norn_query_result_cache_hits_total").await > hits
+}
+
+#[tokio::test]
+async fn the_info_about_raised_buckets_moves_with_its_steps() {
+    const QUANTILE: &str = "histogram_quantile(0.9,latency_bucket)";
+    let dir = tempfile::tempdir().expect("a directory");
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
+    let start_ms = now_ms() - 20 * WINDOW_MS;
+    let times = (0..70).map(|scrape| (scrape, start_ms + scrape * SCRAPE_MS));
+    // At some scrapes the first bucket has more than the second.
+    let first = times
+        .clone()
+        .map(|(scrape, ms)| (ms, if [3, 9, 24, 50].contains(&scrape) { 99.0 - scrape as f64 } else { 1.0 }));
+    let buckets = [("1", first.collect()), ("+Inf", times.map(|(_, ms)| (ms, 5.0)).collect())]
+        .map(|(bound, samples)| series("latency_bucket", &[("le", bound)], samples));
+    RemoteWriter::new(&norn.address).write(&buckets).await.expect("acknowledged");
+    let api = norn.api();
+    assert!(!reuses_steps(&api, QUANTILE, start_ms + 20 * SCRAPE_MS).await);
+    for scrape in [20, 22, 24, 23, 26, 30, 40, 46, 50, 50] {
+        for query in [format!("{QUANTILE}*{QUANTILE}"), format!("max_over_time({QUANTILE}[6s:2s])")] {
+            reuses_steps(&api, &query, start_ms + scrape * SCRAPE_MS).await;
+        }
+        assert!(reuses_steps(&api, QUANTILE, start_ms + scrape * SCRAPE_MS).await, "{scrape}");
+    }
+}
+
+#[tokio::test]
+async fn results_outlive_a_leader_but_not_all_replicas() {
+    const INGESTERS: [&str; 3] = ["ingester-0", "ingester-1", "ingester-2"];
+    let dir = tempfile::tempdir().expect("a directory");
+    let flags = ["--web.enable-admin-api", "--query.max-staleness=0s"].map(str::to_owned);
+    let mut cluster = LocalCluster::start(dir.path(), &flags).await;
+    let api = cluster.api();
+    let remote = RemoteWriter::new(api.address());
+    let end_ms = now_ms() - 5 * 60_000;
+    let add = async |time_ms: i64| {
+        // Enough for all shards.
+        let samples: Vec<_> = (0..30)
+            .map(|pod| series("cloud_bytes", &[("pod", &pod.to_string())], vec![(time_ms, time_ms as f64)]))
+            .collect();
+        until("an acknowledgement", async || remote.write(&samples).await).await;
+    };
+    add(end_ms - 3 * WINDOW_MS).await;
+    // A replica knows no mark from before it had caught up, so the first changes of leader may still cost the result.
+    let mut late_ms = end_ms - WINDOW_MS;
+    until("a result that outlives its leader", async || {
+        add(now_ms()).await;
+        reuses_steps(&api, "cloud_bytes", end_ms).await;
+        late_ms += SCRAPE_MS;
+        add(late_ms).await;
+        let leader = cluster.leader(INGESTERS[0]).await;
+        cluster.kill(&leader).await;
+        let is_reused = reuses_steps(&api, "cloud_bytes", end_ms).await;
+        cluster.start_again(&leader).await;
+        is_reused.then_some(()).ok_or(leader)
+    })
+    .await;
+    // Every recovery restarts them all, and may have lost entries that the result shows.
+    for name in INGESTERS {
+        cluster.kill(name).await;
+    }
+    INGESTERS.into_iter().for_each(|name| cluster.begin_again(name));
+    for name in INGESTERS {
+        cluster.wait_again(name).await;
+    }
+    assert!(!reuses_steps(&api, "cloud_bytes", end_ms).await);
+    add(now_ms()).await;
+    reuses_steps(&api, "cloud_bytes", end_ms).await;
+    crate::recovery::delete(&api, "cloud_bytes").await;
+    let leader = cluster.leader(INGESTERS[0]).await;
+    cluster.kill(&leader).await;
+    assert!(!reuses_steps(&api, "cloud_bytes", end_ms).await);
 }

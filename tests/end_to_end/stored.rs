@@ -25,6 +25,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{ApiClient, BinaryRelease, NornProcess, RemoteWriter, free_ports, series, until};
 use crate::sending::run_order;
+use crate::viewers::{view_panel, wait_for_status};
 
 /// When the first stored sample was taken, ms: the start of a window.
 const START_MS: i64 = 1_750_000_000_000;
@@ -415,6 +416,36 @@ async fn stored_uploads_are_read_back() {
     })
     .await;
     assert_eq!(list, format!("'kept':\n-\n  {UPLOADED_GROUP}"));
+}
+
+#[tokio::test]
+#[ignore = "writes a directory to be committed"]
+async fn stores_a_directory_with_blocked_panels() {
+    let binary =
+        std::env::var_os("NORN_TEST_STORES").map(PathBuf::from).expect("NORN_TEST_STORES names a binary");
+    let dir = tempfile::tempdir().expect("a directory");
+    let norn = start(BinaryRelease::Earlier(&binary), dir.path(), "").await;
+    let api = norn.api();
+    crate::backfill::await_level(&api).await;
+    for (action, panel) in [("", "1"), ("", "2"), ("/remove", "2")] {
+        let path = format!("/api/v1/admin/blocked_queries{action}");
+        assert_eq!(
+            api.post(&path, &[("dashboard", "shop"), ("panel", panel)]).await.expect("an answer").0,
+            200
+        );
+    }
+    let level = &api.data("/api/v1/status/cluster", &[]).await.expect("a status")["level"];
+    drop(norn);
+    pack(dir.path(), &json!({}), &stored().join(format!("{}-level-{level}-panels", read_release(&binary))));
+}
+
+#[tokio::test]
+async fn a_stored_panel_stays_blocked() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack(&stored().join("0.7.0-level-8-panels"), dir.path());
+    let norn = start(BinaryRelease::Today, dir.path(), "").await;
+    wait_for_status(&view_panel(&norn, "1"), 400).await;
+    wait_for_status(&view_panel(&norn, "2"), 200).await;
 }
 
 fn configure_receiver(address: &str) -> String {

@@ -31,7 +31,7 @@ const GROUPS: [&str; 8] =
 /// A finer order of all crates, lowest first; a crate may import only crates of lower layers.
 const LAYERS: [&[&str]; 15] = [
     &[ALL_DEPENDENCIES],
-    &["route_table", "seeded_random"],
+    &["route_table", "seeded_random", "work_pool"],
     &["model"],
     &["service"],
     &["memory"],
@@ -264,6 +264,7 @@ const OWNERS: [DependencyOwner; 24] = [
     DependencyOwner {
         dependency: "prometheus-client",
         crates: &[
+            "work_pool",
             "service",
             "access",
             "session",

@@ -256,6 +256,7 @@ fn scope(metas: &[&BlockMeta], version: u64) -> Option<Scope> {
         catalogue_version: version,
         for_rule: false,
         for_grafana_rule: false,
+        small_series_max: 0,
         of: Some(Of::Blocks(BlockScope { ids })),
     })
 }
@@ -382,6 +383,7 @@ async fn requests_that_cannot_be_answered_say_why() {
         catalogue_version: 0,
         for_rule: false,
         for_grafana_rule: false,
+        small_series_max: 0,
         of: Some(Of::Shard(ShardScope { shard: 1, ..ShardScope::default() })),
     };
     check(
@@ -394,6 +396,7 @@ async fn requests_that_cannot_be_answered_say_why() {
         catalogue_version: 0,
         for_rule: false,
         for_grafana_rule: false,
+        small_series_max: 0,
         of: Some(Of::Blocks(BlockScope { ids: vec!["x".into()] })),
     };
     check(SelectRequest { scope: Some(id), ..Default::default() }, Code::InvalidArgument, "\"x\"").await;

@@ -146,8 +146,11 @@ impl StoreService {
                     self.blocks.get(&meta).await.map_err(|error| error_mapper.status(&meta, &error))?;
                 let gathered = Arc::clone(&union);
                 let size = WorkSize::small_if(are_few && is_quick(&reader, &query));
-                let added =
-                    size.run(move || add_block(&reader, &query, &BlockDeletes(deletes), &union)).await;
+                let added = size
+                    .run_in(query.memory.work_pool(), move || {
+                        add_block(&reader, &query, &BlockDeletes(deletes), &union)
+                    })
+                    .await;
                 let added = added.map_err(|error| {
                     status(ErrorKind::Internal, format!("reading the index was aborted: {error}"))
                 })?;

@@ -4,9 +4,10 @@
 //! Late samples are tracked by their metric, so that one lagging sender does not invalidate everything. Current samples count for all
 //! metrics: they touch only the end of a result, and looking up their names would slow every write.
 //!
-//! In memory only. A replica that restarted or installed a snapshot starts a new count, and marks from other counts mean
-//! nothing to it. Cuts and drops change nothing that a query sees.
+//! In memory only. A replica that restarted or installed a snapshot starts a new count. It understands the marks of other
+//! counts by their `entries`. Cuts and drops change nothing that a query sees.
 
+mod entries;
 mod oldest;
 
 use std::collections::HashMap;
@@ -21,6 +22,8 @@ use parking_lot::Mutex;
 use proto::store::{ChangeMark, ChangesRequest, ShardChanges};
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::entries::RecentEntries;
+pub(super) use self::entries::watch_catching_up;
 use self::oldest::OldestTimes;
 
 /// A sample is late if it is this much older than the newest one of its head.
@@ -43,6 +46,7 @@ struct CountedChanges {
     by_metric: HashMap<u64, OldestTimes<1>>,
     /// `by_metric` lacks changes up to this number.
     forgotten_count: u64,
+    entries: RecentEntries,
 }
 
 impl CountedChanges {
@@ -54,6 +58,7 @@ impl CountedChanges {
             common: OldestTimes::default(),
             by_metric: HashMap::new(),
             forgotten_count: 0,
+            entries: RecentEntries::default(),
         }
     }
 
@@ -121,20 +126,44 @@ impl ChangeLog {
         }
     }
 
+    /// Notes the end of a log entry.
+    pub(crate) fn applied(&self, index: u64, entry: &[u8]) {
+        let CountedChanges { entries, count, .. } = &mut *self.0.lock();
+        entries.add(index, entry, *count);
+    }
+
+    /// Notes that the replica has applied all that was committed before it started.
+    fn caught_up(&self) {
+        self.0.lock().entries.has_caught_up = true;
+    }
+
     /// Starts a new count after the head was replaced.
     pub(crate) fn replaced(&self) {
-        *self.0.lock() = CountedChanges::new();
+        let mut changes = self.0.lock();
+        let before = std::mem::replace(&mut *changes, CountedChanges::new());
+        changes.entries.has_caught_up = before.entries.has_caught_up;
     }
 
     /// Returns what has changed in the metrics of a request since the mark that it has of the shard.
     pub(crate) fn since(&self, shard: ShardId, request: &ChangesRequest) -> ShardChanges {
         let changes = self.0.lock();
-        let known = request.since.iter().find(|mark| mark.shard == shard.0 && mark.memory == changes.memory);
+        let known = request.since.iter().find(|mark| mark.shard == shard.0).and_then(|mark| {
+            if mark.memory == changes.memory {
+                Some(mark.count)
+            } else {
+                changes.entries.find_count(mark.entry_hash)
+            }
+        });
         ShardChanges {
-            now: Some(ChangeMark { shard: shard.0, memory: changes.memory, count: changes.count }),
+            now: Some(ChangeMark {
+                shard: shard.0,
+                memory: changes.memory,
+                count: changes.count,
+                entry_hash: changes.entries.last_hash,
+            }),
             unchanged_until_ms: known
-                .map_or(i64::MIN, |mark| changes.unchanged_until_ms(mark.count, &request.metrics).0),
-            late: Vec::new(),
+                .map_or(i64::MIN, |count| changes.unchanged_until_ms(count, &request.metrics).0),
+            ..ShardChanges::default()
         }
     }
 }

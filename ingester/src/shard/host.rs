@@ -30,7 +30,7 @@ use super::machine::ShardMachine;
 use super::replica::{BatchQueues, ShardReplica};
 use super::skipping::SkippingMachine;
 use super::splitter::ShardSplitter;
-use super::{proposer, snapshotter};
+use super::{changes, proposer, snapshotter};
 use crate::bucket::ClusterBucket;
 use crate::health::ClusterHealth;
 use crate::limits::limiter;
@@ -289,6 +289,8 @@ impl ShardHost {
         self.start_proposing(replica.clone(), queues, shutdown());
         self.context
             .spawn(format!("snapshotter of shard {shard}"), snapshotter::run(replica.clone(), shutdown()));
+        let marks = changes::watch_catching_up(replica.clone(), shutdown());
+        self.context.spawn(format!("change marks of shard {shard}"), marks);
         let limit = limiter::run(replica.clone(), self.feed.clone(), shutdown());
         self.context.spawn(format!("limits of shard {shard}"), limit);
         let splitter = ShardSplitter {

@@ -302,9 +302,9 @@ fn head_limits(shard_limits: &ShardLimits) -> HeadLimits {
 }
 
 impl StateMachine for ShardMachine {
-    fn apply(&mut self, index: u64, command: &[u8]) -> Result<Bytes, ApplyError> {
+    fn apply(&mut self, index: u64, entry: &[u8]) -> Result<Bytes, ApplyError> {
         let command =
-            ShardCommand::decode(command, self.level).map_err(|error| ApplyError(error.to_string()))?;
+            ShardCommand::decode(entry, self.level).map_err(|error| ApplyError(error.to_string()))?;
         // A read may see a part of this entry from now on, and must report its index.
         self.shared.begun_index.store(index, Ordering::Release);
         let response = match command {
@@ -366,6 +366,7 @@ impl StateMachine for ShardMachine {
                 Bytes::new()
             }
         };
+        self.shared.changes.applied(index, entry);
         self.publish_head_bytes();
         Ok(response)
     }

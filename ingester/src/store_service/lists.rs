@@ -13,7 +13,6 @@ use storage::{MemoryReservation, QueryMemory, ReaderClass, StorageError};
 use tonic::Status;
 
 use super::collect_served;
-use super::threads::DashboardThreads;
 use super::work::{HeadTask, refuse_read, run_on_heads};
 use crate::reads::HeadRead;
 
@@ -35,7 +34,6 @@ pub(super) struct HeadListing {
     pub(super) limit: Option<usize>,
     pub(super) form: ListForm,
     pub(super) memory: QueryMemory,
-    pub(super) threads: Option<DashboardThreads>,
     pub(super) reader: ReaderClass,
 }
 
@@ -122,10 +120,10 @@ impl HeadListing {
                 head: Arc::clone(&read.head),
                 from_ms: read.from_ms,
                 size,
-                threads: self.threads.clone(),
+                pool: self.reader.work_pool(),
             });
             let late_heads = read.late_heads(self.range)?;
-            tasks.extend(late_heads.iter().map(|head| HeadTask::for_all_samples(head, self.threads.clone())));
+            tasks.extend(late_heads.iter().map(|head| HeadTask::for_all_samples(head, self.reader)));
         }
         Ok(tasks)
     }
@@ -151,7 +149,9 @@ impl HeadListing {
             WorkSize::small_if(lists.iter().map(|list| list.len()).sum::<usize>() <= INLINE_ENTRIES_MAX);
         let limit = self.limit.unwrap_or(usize::MAX);
         let memory = self.memory.clone();
-        let merged = size.run(move || merge_sorted(lists, limit, entry_bytes, &memory)).await;
+        let merged = size
+            .run_in(self.reader.work_pool(), move || merge_sorted(lists, limit, entry_bytes, &memory))
+            .await;
         merged
             .map_err(|panic| StorageError::with_source(ErrorKind::Internal, "merging lists failed", panic))?
     }

@@ -12,7 +12,7 @@ use storage::{QueryMemory, ReaderClass, StorageError};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use super::threads::DashboardThreads;
+use super::size::ReadSize;
 use super::work::{HEADS_IN_FLIGHT_MAX, HeadTask, refuse_read};
 use crate::reads::HeadRead;
 
@@ -22,13 +22,13 @@ const FRAME_BYTES: usize = 1 << 20;
 /// A select over the heads of this node, whose series go to the reader in frames.
 pub(super) struct HeadSelect {
     pub(super) selections: Arc<SelectionCache>,
-    pub(super) matchers: Arc<Vec<Matcher>>,
+    pub(super) matchers: Arc<[Matcher]>,
     pub(super) range: TimeRange,
     pub(super) newest_only: bool,
     /// The most series of one head.
     pub(super) limit: usize,
     pub(super) memory: QueryMemory,
-    pub(super) threads: Option<DashboardThreads>,
+    pub(super) size: ReadSize,
     pub(super) reader: ReaderClass,
     pub(super) frames: mpsc::Sender<Result<SelectFrame, Status>>,
 }
@@ -57,7 +57,8 @@ impl HeadSelect {
         let Self { range, newest_only, limit, .. } = *self;
         let size = WorkSize::small_if(head.selects_quickly(&self.matchers));
         // A selection checks by itself, with each slice, that the head still has its samples.
-        let task = HeadTask { head, from_ms: TimestampMs::MAX, size, threads: self.threads.clone() };
+        let task = HeadTask { head, from_ms: TimestampMs::MAX, size, pool: self.reader.work_pool() };
+        self.size.check(&task, &self.matchers).await?;
         let selections = Arc::clone(&self.selections);
         let matchers = Arc::clone(&self.matchers);
         let memory = self.memory.clone();

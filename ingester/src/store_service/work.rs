@@ -5,12 +5,12 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt};
 use head::{Head, HeadError};
 use model::{ErrorKind, TimestampMs};
-use proto::error::{memory_short, status};
+use proto::error::{large_read, memory_short, status};
 use service::WorkSize;
-use storage::{MemoryError, ReaderClass, StorageError};
+use storage::{MemoryError, ReaderClass, StorageError, WorkPool};
 use tonic::Status;
 
-use super::threads::DashboardThreads;
+use super::size::LargeRead;
 
 /// How many heads one request reads at a time.
 pub(crate) const HEADS_IN_FLIGHT_MAX: usize = 4;
@@ -21,14 +21,19 @@ pub(crate) struct HeadTask {
     /// The first ms that the head answers for.
     pub(crate) from_ms: TimestampMs,
     pub(crate) size: WorkSize,
-    /// Where large work waits for a thread; with `None` it gets one at once.
-    pub(crate) threads: Option<DashboardThreads>,
+    /// Where large work runs.
+    pub(crate) pool: WorkPool,
 }
 
 impl HeadTask {
     /// Creates a task for work on what a head holds now, regardless of blocks.
-    pub(crate) fn for_all_samples(head: &Arc<Head>, threads: Option<DashboardThreads>) -> Self {
-        Self { head: Arc::clone(head), from_ms: TimestampMs::MAX, size: WorkSize::Large, threads }
+    pub(crate) fn for_all_samples(head: &Arc<Head>, reader: ReaderClass) -> Self {
+        Self {
+            head: Arc::clone(head),
+            from_ms: TimestampMs::MAX,
+            size: WorkSize::Large,
+            pool: reader.work_pool(),
+        }
     }
 
     /// Runs CPU-bound work on the head.
@@ -42,7 +47,7 @@ impl HeadTask {
     ) -> Result<T, StorageError> {
         let head = Arc::clone(&self.head);
         let from_ms = self.from_ms;
-        let read = self.size.run(move || {
+        let read = self.size.run_in(self.pool, move || {
             let result = work(&head)?;
             let dropped_until_ms = head.dropped_until_ms();
             if dropped_until_ms > from_ms {
@@ -51,11 +56,7 @@ impl HeadTask {
                 Ok(result)
             }
         });
-        let outcome = match &self.threads {
-            Some(threads) if self.size == WorkSize::Large => threads.run(read).await.flatten(),
-            _ => read.await,
-        };
-        match outcome {
+        match read.await {
             Ok(Ok(result)) => Ok(result),
             Ok(Err(HeadError::Memory(error))) => Err(error.into()),
             Ok(Err(error)) => Err(StorageError::with_source(error.kind(), error.to_string(), error)),
@@ -84,6 +85,9 @@ pub(crate) async fn run_on_heads<T: Send + 'static>(
 
 /// Returns the response to a read that failed.
 pub(crate) fn refuse_read(reader: ReaderClass, error: &StorageError) -> Status {
+    if error.source.as_ref().is_some_and(|source| source.is::<LargeRead>()) {
+        return large_read();
+    }
     let is_memory_short = error.kind == ErrorKind::Unavailable && MemoryError::caused(error);
     // The replicas hold the same heads, so a read that is too much for one would next fill the memory of the others. But an alert may
     // depend on a rule, so its querier asks them all the same.

@@ -222,26 +222,45 @@ impl Admin for SeriesDeletes {
     }
 
     async fn block_query(&self, block: BlockedQuery) -> Result<(), StorageError> {
-        if self.data_nodes.session.state().level < ClusterLevel::BLOCKED_QUERIES {
-            return Err(unavailable(
-                "blocking through the API needs cluster level 5: finish the upgrade (norn admin level), or use norn.blocked_queries",
-            ));
+        let needed = if block.dashboard.is_empty() {
+            ClusterLevel::BLOCKED_QUERIES
+        } else {
+            ClusterLevel::BLOCKED_PANELS
+        };
+        if self.data_nodes.session.state().level < needed {
+            let message = format!(
+                "blocking through the API needs cluster level {needed}: finish the upgrade (norn admin level), or use norn.blocked_queries"
+            );
+            return Err(StorageError::new(ErrorKind::Unavailable, message));
         }
         let block = query_blocks::to_stored(block);
         self.data_nodes.session.propose(&ControlCommand::BlockQuery { block: block.clone() }).await?;
-        tracing::info!(pattern = block.pattern, reason = block.reason, "query blocked");
+        tracing::info!(
+            pattern = block.pattern,
+            dashboard = block.dashboard,
+            panel = block.panel,
+            reason = block.reason,
+            "query blocked"
+        );
         self.known(|state| state.query_blocks.contains(&block)).await.map(drop)
     }
 
-    async fn unblock_query(&self, pattern: &str) -> Result<(), StorageError> {
-        let is_blocked =
-            |state: &ControlState| state.query_blocks.iter().any(|block| block.pattern == pattern);
+    async fn unblock_query(&self, key: [&str; 3]) -> Result<(), StorageError> {
+        let [pattern, dashboard, panel] = key;
+        let is_blocked = |state: &ControlState| state.query_blocks.iter().any(|block| block.key() == key);
         if !is_blocked(&self.data_nodes.session.state()) {
-            let message = format!("no query was blocked through the API with the pattern {pattern:?}");
+            let message = format!(
+                "no query was blocked through the API with the pattern {pattern:?}, dashboard {dashboard:?} and panel {panel:?}"
+            );
             return Err(StorageError::new(ErrorKind::NotFound, message));
         }
-        self.propose(&ControlCommand::UnblockQuery { pattern: pattern.to_owned() }).await?;
-        tracing::info!(pattern, "query unblocked");
+        self.propose(&ControlCommand::UnblockQuery {
+            pattern: pattern.to_owned(),
+            dashboard: dashboard.to_owned(),
+            panel: panel.to_owned(),
+        })
+        .await?;
+        tracing::info!(pattern, dashboard, panel, "query unblocked");
         self.known(|state| !is_blocked(state)).await.map(drop)
     }
 

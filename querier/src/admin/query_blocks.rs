@@ -24,9 +24,9 @@ pub(crate) async fn follow(session: Arc<ClusterSession>, list: Arc<BlockList>) {
 }
 
 fn compile(block: &QueryBlock) -> Option<BlockedQuery> {
-    let QueryBlock { pattern, is_regex, reason, tenant, includes_rules } = block.clone();
+    let QueryBlock { pattern, is_regex, reason, tenant, includes_rules, dashboard, panel } = block.clone();
     match is_regex.then(|| BlockedQuery::compile(&pattern)).transpose() {
-        Ok(regex) => Some(BlockedQuery { pattern, regex, reason, tenant, includes_rules }),
+        Ok(regex) => Some(BlockedQuery { pattern, regex, reason, tenant, includes_rules, dashboard, panel }),
         Err(error) => {
             error!(pattern, %error, "the pattern of a blocked query is invalid and blocks nothing: remove it");
             None
@@ -36,6 +36,6 @@ fn compile(block: &QueryBlock) -> Option<BlockedQuery> {
 
 /// Returns a block as the control state keeps it.
 pub(crate) fn to_stored(block: BlockedQuery) -> QueryBlock {
-    let BlockedQuery { pattern, regex, reason, tenant, includes_rules } = block;
-    QueryBlock { pattern, is_regex: regex.is_some(), reason, tenant, includes_rules }
+    let BlockedQuery { pattern, regex, reason, tenant, includes_rules, dashboard, panel } = block;
+    QueryBlock { pattern, is_regex: regex.is_some(), reason, tenant, includes_rules, dashboard, panel }
 }

@@ -46,6 +46,14 @@ impl LateRanges {
     }
 }
 
+/// How long a request for changes waits for a shard.
+#[derive(Clone, Copy)]
+pub(crate) struct ChangesWait {
+    pub(crate) timeout: Duration,
+    /// It gives up when a replica offers an unconfirmed state of at most this age, which its query can still read then.
+    pub(crate) stale_age_max: Duration,
+}
+
 impl DataNodes {
     /// Asks the leaders of some shards, each once for those that it leads. Omits shards that do not answer in time.
     /// Only changes of `metrics` need to be reported; without any, those of all.
@@ -55,11 +63,10 @@ impl DataNodes {
         mark: &DataMark,
         metrics: Vec<String>,
         heads: &[HeadScope],
-        timeout: Duration,
+        wait: ChangesWait,
     ) -> Vec<ShardChanges> {
-        let deadline = Instant::now() + timeout;
-        // Stale reads are not accepted.
-        let reads = HeadReads::new(Duration::ZERO);
+        let deadline = Instant::now() + wait.timeout;
+        let reads = HeadReads::new(wait.stale_age_max);
         let options = ViewOptions { reads: &reads, ..options };
         let groups = self.group_by_leader(heads, |_| ());
         let calls =
@@ -78,8 +85,13 @@ impl DataNodes {
     ) -> Vec<ShardChanges> {
         let call = |mut client: StoreClient<Channel>, scope: Scope| {
             let since = select_marks(mark, &scope);
+            let may_be_stale = matches!(&scope.of, Some(Of::Shard(shard)) if shard.age_ms_max > 0);
             let request = ChangesRequest { scope: Some(scope), since, metrics: metrics.to_vec() };
-            async move { Ok((in_time(client.changes(request)).await?.into_inner().shards, Vec::new())) }
+            async move {
+                let mut shards = in_time(client.changes(request)).await?.into_inner().shards;
+                shards.retain(|shard| shard.is_current || !may_be_stale);
+                Ok((shards, Vec::new()))
+            }
         };
         // These quick calls would shorten the usual time of reads, and use up their hedges.
         let policy = HedgePolicy::WhenLost;
@@ -112,7 +124,12 @@ fn select_marks(mark: &DataMark, scope: &Scope) -> Vec<ChangeMark> {
     let mut marks = Vec::with_capacity(shards.len());
     for shard in shards.iter().map(|scope| scope.shard) {
         if let Some(known) = mark.shards.get(&ShardId(shard)) {
-            marks.push(ChangeMark { shard, memory: known.memory, count: known.count });
+            marks.push(ChangeMark {
+                shard,
+                memory: known.memory,
+                count: known.count,
+                entry_hash: known.entry_hash,
+            });
         }
     }
     marks

@@ -16,7 +16,9 @@ use selection::{
     ExternalLabels, PartSeries, ReplicaDedup, SeriesKind, ending_at, merge_replicas, merge_series, seamed,
 };
 use service::WorkSize;
-use storage::{MemoryReservation, QuerySeries, SampleSource, SelectRequest, SeriesSet, StorageError};
+use storage::{
+    MemoryReservation, QuerySeries, SampleSource, SelectRequest, SeriesSet, StorageError, WorkPool,
+};
 
 use crate::sources::decoded::{DecodedSamples, SAMPLE_BYTES};
 use crate::sources::{HeldCluster, OriginRole, SeriesList, SeriesOrigin, SourceSeries};
@@ -29,7 +31,10 @@ fn not_merged(error: impl Into<ErrorCause>) -> StorageError {
 }
 
 /// Sorts lists into one, in which equal labels stay separate series.
-pub(super) async fn side_by_side(mut lists: Vec<Vec<PartSeries>>) -> Result<Vec<PartSeries>, StorageError> {
+pub(super) async fn side_by_side(
+    mut lists: Vec<Vec<PartSeries>>,
+    pool: WorkPool,
+) -> Result<Vec<PartSeries>, StorageError> {
     lists.retain(|list| !list.is_empty());
     if lists.len() <= 1 {
         return Ok(lists.pop().unwrap_or_default());
@@ -39,7 +44,7 @@ pub(super) async fn side_by_side(mut lists: Vec<Vec<PartSeries>>) -> Result<Vec<
         all.sort_by(|a, b| a.labels.cmp(&b.labels));
         all
     };
-    service::blocking(sort).await.map_err(not_merged)
+    WorkSize::Large.run_in(pool, sort).await.map_err(not_merged)
 }
 
 /// Merges the responses to a select. `clusters` are all that the querier knows.
@@ -53,7 +58,7 @@ pub(super) async fn by_origin(
     for (origin, list) in lists {
         let series = match list {
             SeriesList::Encoded(series) => {
-                merge_series(vec![series], &ExternalLabels::default(), &[]).await?
+                merge_series(vec![series], &ExternalLabels::default(), &[], memory.work_pool()).await?
             }
             SeriesList::Readable(series) => series,
         };
@@ -63,7 +68,9 @@ pub(super) async fn by_origin(
     let mut merger =
         SeriesMerger { range: request.range, kind, clusters, memory, apart: None, differing: None };
     let size = WorkSize::small_if(readable.len() <= 1);
-    let merged = size.run(move || merger.merge(readable).map(|series| (series, merger))).await;
+    let merged = size
+        .run_in(merger.memory.work_pool(), move || merger.merge(readable).map(|series| (series, merger)))
+        .await;
     let (series, SeriesMerger { memory, apart, differing, .. }) = merged.map_err(not_merged)??;
     warnings.extend(apart.into_iter().chain(differing));
     Ok(SeriesSet { series, warnings, memory: Some(Arc::new(memory)), coarse })

@@ -9,7 +9,6 @@
 //! what is read, so their changes are not reported.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use cluster::ControlState;
 use model::labels::METRIC_NAME;
@@ -21,10 +20,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::intervals;
 use super::view::ClusterView;
-use crate::data_nodes::changes::LateRanges;
+use crate::data_nodes::SILENCE_MAX;
+use crate::data_nodes::changes::{ChangesWait, LateRanges};
 
-/// How long the leaders have to answer: without their responses a query is evaluated in full.
-const TIMEOUT: Duration = Duration::from_secs(1);
 /// A query of more metrics asks for the changes of all, so that requests stay small.
 const METRICS_MAX: usize = 100;
 
@@ -38,9 +36,14 @@ pub(crate) async fn since(
         return None;
     }
     let heads = view.all_heads().ok()?.heads;
+    if view.data_nodes.down_shards.has_any(&heads) {
+        return None;
+    }
+    // It waits as long as a read would: a leader that is too busy to answer this would take far longer to evaluate all steps.
+    let wait = ChangesWait { timeout: SILENCE_MAX, stale_age_max: view.reads.age_max };
     let shards = heads.len();
     let metrics = metric_names(selects, &view.external).unwrap_or_default();
-    let responses = view.data_nodes.fetch_changes(view.options(), mark, metrics, &heads, TIMEOUT).await;
+    let responses = view.data_nodes.fetch_changes(view.options(), mark, metrics, &heads, wait).await;
     if view.shards.is_none() && responses.len() == shards {
         let late = LateRanges::from_responses(&responses);
         // With another, earlier response the view would miss late samples that this mark counts.
@@ -52,8 +55,8 @@ pub(crate) async fn since(
     let mut now = DataMark { era, ..DataMark::default() };
     let mut unchanged_until_ms = if mark.era == era { TimestampMs::MAX } else { TimestampMs::MIN };
     for ShardChanges { now: shard_mark, unchanged_until_ms: until_ms, .. } in responses {
-        let ChangeMark { shard, memory, count } = shard_mark?;
-        now.shards.insert(ShardId(shard), ShardMark { memory, count });
+        let ChangeMark { shard, memory, count, entry_hash } = shard_mark?;
+        now.shards.insert(ShardId(shard), ShardMark { memory, count, entry_hash });
         unchanged_until_ms = unchanged_until_ms.min(TimestampMs(until_ms));
     }
     (now.shards.len() == shards).then_some(DataChanges { now, unchanged_until_ms })

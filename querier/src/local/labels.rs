@@ -96,7 +96,11 @@ impl ClusterView {
             WorkSize::small_if(lists.iter().map(PeerList::size_bytes).sum::<u64>() <= INLINE_BYTES_MAX);
         let external = Arc::clone(&self.external);
         let selected = request.clone();
-        let merged = size.run(move || merge_series(lists, peer_limit, &external, &selected)).await;
+        let merged = size
+            .run_in(self.admission.reader().work_pool(), move || {
+                merge_series(lists, peer_limit, &external, &selected)
+            })
+            .await;
         let MergedSeries { values, longest } = merged.map_err(|panic| {
             StorageError::with_source(ErrorKind::Internal, "merging lists failed", panic)
         })??;

@@ -10,11 +10,11 @@ use model::{ErrorKind, ShardId, TimeRange, TimestampMs};
 use storage::{DataMark, StorageError};
 
 use super::view::ClusterView;
-use crate::data_nodes::changes::LateRanges;
+use crate::data_nodes::changes::{ChangesWait, LateRanges};
 use crate::data_nodes::plan::{HeadScope, ReadPlan, head_scope, with_intervals};
 
 /// How long a shard has to answer: most elections are over by then.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const WAIT: ChangesWait = ChangesWait { timeout: Duration::from_secs(3), stale_age_max: Duration::ZERO };
 
 /// Returns how far before its blocks a shard accepts samples, ms.
 pub(crate) fn window_ms(state: &ControlState) -> i64 {
@@ -39,10 +39,7 @@ async fn ranges(view: &ClusterView) -> &LateRanges {
 async fn ask_ranges(view: &ClusterView) -> LateRanges {
     let heads: Vec<_> = view.state.shard_ids().map(|shard| head_scope(&view.state, shard)).collect();
     LateRanges::from_responses(
-        &view
-            .data_nodes
-            .fetch_changes(view.options(), &DataMark::default(), Vec::new(), &heads, TIMEOUT)
-            .await,
+        &view.data_nodes.fetch_changes(view.options(), &DataMark::default(), Vec::new(), &heads, WAIT).await,
     )
 }
 

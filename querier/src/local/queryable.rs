@@ -57,7 +57,7 @@ impl ClusterView {
     ) -> Result<PartSet, StorageError> {
         let FetchedSeries { lists, warnings, memory, coarse } =
             intervals::find(self, request, memory).await?;
-        let series = merge_parts(lists, &self.external, &request.matchers).await?;
+        let series = merge_parts(lists, &self.external, &request.matchers, memory.work_pool()).await?;
         self.count_series(request, series.len(), &memory)?;
         Ok(PartSet { series, warnings, memory, coarse })
     }
@@ -76,7 +76,7 @@ impl Queryable for ClusterView {
         let FetchedSeries { lists, warnings, memory, coarse } =
             intervals::find(self, request, memory).await?;
         self.check_forms(request, &lists)?;
-        let series = merge_series(lists, &self.external, &request.matchers).await?;
+        let series = merge_series(lists, &self.external, &request.matchers, memory.work_pool()).await?;
         self.count_series(request, series.len(), &memory)?;
         Ok(SeriesSet { series, warnings, memory: Some(Arc::new(memory)), coarse })
     }

@@ -17,6 +17,7 @@ use proto::frame::FrameBuilder;
 use proto::selectors::selectors_from_wire;
 use proto::store::SelectFrame;
 use session::ClusterSession;
+use storage::WorkPool;
 use tonic::{Request, Response, Status};
 
 use super::rules::reach_version;
@@ -61,7 +62,7 @@ impl Backfill for BackfillService {
         let result =
             self.queries.run_backfill(QueryRequest { text: &request.query, steps }, scope, &views).await;
         let result = result.map_err(|error| status(error.kind(), error.to_string()))?;
-        let frame = service::blocking(move || encode(result.value)).await;
+        let frame = WorkPool::People.run(move || encode(result.value)).await;
         let frame = frame.map_err(|_| status(ErrorKind::Internal, "encoding a result failed"))??;
         Ok(Response::new(EvaluateResponse { series: Some(frame), warnings: result.warnings }))
     }

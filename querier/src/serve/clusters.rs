@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use futures::{FutureExt as _, Stream};
 use model::{ErrorKind, ErrorReason, IntervalAggregate, TimeRange};
+use promql::QueryControl;
 use proto::clusters::clusters_server::Clusters as ClustersApi;
 use proto::clusters::scope::Completeness as WireCompleteness;
 use proto::clusters::{
@@ -32,7 +33,7 @@ use proto::store::{self, MetadataResponse, SeriesResponse, StringsResponse};
 use selection::PartSeries;
 use service::WorkSize;
 use storage::{
-    DataMark, LabelRequest, Queryable, ResolutionRange, SelectRequest, StorageError, WantedSamples,
+    DataMark, LabelRequest, Queryable, ResolutionRange, SelectRequest, StorageError, WantedSamples, WorkPool,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +43,7 @@ use self::heartbeats::with_heartbeats;
 use crate::clusters::{ChosenClusters, ClusterSet, UnknownCluster};
 use crate::fan_out::FanOut;
 use crate::local::queryable::PartSet;
+use crate::sources::asked::query_from_wire;
 use crate::sources::{ClusterMark, KnownCluster, SourceChanges, SourceOptions, mark_from_wire, mark_to_wire};
 use crate::status::alarms::FiringAlarms;
 use crate::status::pages::{label_alerts, label_targets, mark_own_groups};
@@ -166,17 +168,36 @@ impl ClustersService {
         self.queries.read_for_others(completeness(&scope), attempt).await.map_err(|error| refused(&error))
     }
 
+    /// Runs a read as [`Self::read`] does, and lists it as a query if the caller has named one.
+    async fn read_for_query<T, F: Future<Output = Result<T, StorageError>>>(
+        &self,
+        scope: Option<Scope>,
+        run: impl Fn(Arc<FanOut>, QueryControl) -> F,
+    ) -> Result<T, Status> {
+        let mut scope = scope.ok_or_else(|| missing("its clusters"))?;
+        let Some(query) = scope.query.take().map(query_from_wire) else {
+            return self.read(Some(scope), |view| run(view, self.queries.engine().control(None))).await;
+        };
+        self.reach_version(&scope).await?;
+        let run = &run;
+        let attempt = |admission, control| self.attempt(&scope, admission, move |view| run(view, control));
+        self.queries
+            .run_for_others(completeness(&scope), query, attempt)
+            .await
+            .map_err(|error| refused(&error))
+    }
+
     async fn selected_parts(self, request: WireSelectRequest) -> Result<ResponseStream<SelectPart>, Status> {
         let WireSelectRequest { scope, select } = request;
         let request = select_request(&select.ok_or_else(|| missing("what to select"))?).await?;
         self.queries.note_usage(&Caller::UNRESTRICTED, READER, [&request.matchers]);
         let memory = self.queries.engine().query_memory();
-        let run = |view: Arc<FanOut>| {
+        let run = |view: Arc<FanOut>, _| {
             let request = &request;
             let memory = &memory;
             async move { view.select_parts(request, memory).await }
         };
-        let set = self.read(scope, run).await?;
+        let set = self.read_for_query(scope, run).await?;
         Ok(stream::iter(parts(set)).map(Ok).boxed())
     }
 
@@ -189,7 +210,8 @@ impl ClustersService {
             .clone()
             .observed(observer)
             .with_external_names(self.clusters.external_names());
-        let run = |view: Arc<FanOut>| {
+        let run = |view: Arc<FanOut>, control| {
+            let engine = engine.clone().counting_in(control);
             let fragment = &fragment;
             async move {
                 let frames = engine.evaluate_fragment(view, fragment).await;
@@ -197,10 +219,10 @@ impl ClustersService {
                     .map_err(|error| StorageError::from_reason(error.kind(), ErrorReason::from_cause(error)))
             }
         };
-        let frames = self.read(scope, run).await?.unwrap_or_default();
+        let frames = self.read_for_query(scope, run).await?.unwrap_or_default();
         let part = async |frame: Bytes| {
             let size = WorkSize::small_if(frame.len() <= INLINE_PACK_BYTES_MAX);
-            let packed = size.run(move || pack_bytes(&frame)).await;
+            let packed = size.run_in(WorkPool::People, move || pack_bytes(&frame)).await;
             let packed = packed
                 .map_err(|error| status(ErrorKind::Internal, format!("compression failed: {error}")))?;
             Ok(EvaluatePart { frame: Some(packed) })
@@ -213,7 +235,7 @@ impl ClustersService {
         &self,
         scope: &Scope,
         admission: QueryAdmission,
-        run: &impl Fn(Arc<FanOut>) -> F,
+        run: impl FnOnce(Arc<FanOut>) -> F,
     ) -> Result<T, ApiError> {
         let chosen = self.choose_clusters(scope, admission).map_err(|error| {
             StorageError::from_reason(ErrorKind::Unavailable, ErrorReason::from_cause(error))

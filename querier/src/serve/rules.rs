@@ -3,7 +3,7 @@
 use std::sync::{Arc, Once};
 
 use access::{Caller, FollowedTenants};
-use api::{Completeness, Queries, QueryRequest, ReadScope, Steps};
+use api::{Completeness, Queries, QueryOrigin, QueryRequest, ReadScope, Steps};
 use model::{ErrorKind, TenantScope, TimestampMs};
 use promql::{QueryValue, VectorSample};
 use proto::error::status;
@@ -40,10 +40,12 @@ impl Query for InstantService {
         if views.scope == RuleScope::Unset && self.clusters.inherits_global_rules() {
             self.scope_warning.call_once(|| warn!("{}", ClusterSet::INHERITED_SCOPE));
         }
+        let origin =
+            QueryOrigin { rule_group: QueryOrigin::cut_name(&request.group), ..QueryOrigin::default() };
+        let scope = ReadScope { origin: Arc::new(origin), ..ReadScope::new(caller, Completeness::Exact) };
         let query_request =
             QueryRequest { text: &request.query, steps: Steps::instant(TimestampMs(request.time_ms)) };
-        let result =
-            self.queries.run_rule(query_request, ReadScope::new(caller, Completeness::Exact), &views).await;
+        let result = self.queries.run_rule(query_request, scope, &views).await;
         let result = result.map_err(|error| status(error.kind(), error.to_string()))?;
         Ok(Response::new(InstantResponse { samples: samples(result.value)?, warnings: result.warnings }))
     }

@@ -32,6 +32,7 @@ pub(crate) fn mark_to_wire(uuid: &str, mark: &DataMark) -> wire::ClusterMark {
         shard: shard.0,
         memory: mark.memory,
         count: mark.count,
+        entry_hash: mark.entry_hash,
     };
     wire::ClusterMark {
         uuid: uuid.to_owned(),
@@ -42,8 +43,12 @@ pub(crate) fn mark_to_wire(uuid: &str, mark: &DataMark) -> wire::ClusterMark {
 }
 
 pub(crate) fn mark_from_wire(wire: wire::ClusterMark) -> ClusterMark {
-    let shard =
-        |mark: ChangeMark| (ShardId(mark.shard), ShardMark { memory: mark.memory, count: mark.count });
+    let shard = |mark: ChangeMark| {
+        (
+            ShardId(mark.shard),
+            ShardMark { memory: mark.memory, count: mark.count, entry_hash: mark.entry_hash },
+        )
+    };
     let mark = DataMark {
         era: wire.era,
         shards: wire.shards.into_iter().map(shard).collect(),

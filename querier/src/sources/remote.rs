@@ -33,6 +33,7 @@ use tonic::{Response, Status, Streaming};
 
 use self::list::unpack_list;
 use super::SourceOptions;
+use super::asked::query_to_wire;
 use super::connections::{FailedRead, SilenceLimit};
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
@@ -44,9 +45,6 @@ use crate::local::queryable::PartSet;
 
 /// How many bytes of samples one entry may send for one query.
 const SAMPLES_BYTES_MAX: u64 = 256 << 20;
-
-/// How long an entry has to say what has changed: without its response a query is evaluated in full.
-const CHANGES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The gRPC client for one remote querier.
 pub(crate) type RemoteClient = ClustersClient<Channel>;
@@ -248,7 +246,13 @@ impl RemoteQuerier {
             series_max: self.options.series_max as u64,
             versions: clusters.iter().filter_map(version).collect(),
             wants_heartbeats: true,
+            query: None,
         }
+    }
+
+    /// Returns the scope of a request for samples or results, which the cluster lists among its queries.
+    fn query_scope(&self, clusters: &[KnownCluster]) -> Scope {
+        Scope { query: self.options.admission.query().map(query_to_wire), ..self.scope_of(clusters) }
     }
 
     fn failure(&self, FailedRead { address, error }: FailedRead) -> StorageError {
@@ -314,15 +318,24 @@ impl RemoteQuerier {
         tokio::time::timeout(self.timeout, response).await.map_err(late)?
     }
 
-    /// Asks what has changed; `None` without a response in time.
+    /// Asks what has changed; `None` if the entry is missing. It waits as long as a read would.
     pub(crate) async fn ask_for_changes(&self, request: ChangesRequest) -> Option<ChangesResponse> {
         let call = |mut client: RemoteClient| {
             let request = request.clone();
             async move { Ok::<_, CallError>(client.changes(request).await?.into_inner()) }
         };
-        let hedge = (HedgePolicy::WhenLost, SilenceLimit::NONE);
+        let hedge = (HedgePolicy::WhenLost, SilenceLimit::CHANGES);
         let pending = self.usage.timed(self.ask(RemoteSource::Cluster(self.name()), hedge, call));
-        let response = tokio::time::timeout(CHANGES_TIMEOUT, pending).await.ok()?.ok()?;
+        let response = match pending.await {
+            Ok(response) => response,
+            Err(error) => {
+                if error.kind == ErrorKind::Timeout {
+                    // The evaluation must not wait as long again. The first error is kept.
+                    let _ = self.failed.set((error.kind, error.message));
+                }
+                return None;
+            }
+        };
         self.marked_versions.lock().extend(response.now.iter().map(|mark| (mark.uuid.clone(), mark.version)));
         Some(response)
     }
@@ -337,7 +350,7 @@ impl RemoteQuerier {
         // Release 0.2.0 does not read the limit in the scope.
         let series_limit = request.series_limit.unwrap_or(usize::MAX).min(self.options.series_max) as u64;
         let select = store::SelectRequest { series_limit, ..select_to_wire(request) };
-        let wire = WireSelectRequest { scope: Some(self.scope_of(clusters)), select: Some(select) };
+        let wire = WireSelectRequest { scope: Some(self.query_scope(clusters)), select: Some(select) };
         let call = |mut client: RemoteClient| {
             let wire = wire.clone();
             async move { self.read(client.select(wire).await?, request, memory).await }

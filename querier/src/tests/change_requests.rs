@@ -81,3 +81,14 @@ async fn a_cheap_graph_is_cached_once_it_reads_a_block() {
     world.refresh().await;
     assert_eq!(world.refresh().await, [[1], [2]]);
 }
+
+#[tokio::test]
+async fn a_slow_answer_about_changes_is_awaited() {
+    let world = TwoLeaders::start(500).await;
+    let expected = world.cluster.data(GRAPH).await;
+    for leader in &world.leaders {
+        *leader.changes_delay.lock() = Some(std::time::Duration::from_millis(1200));
+    }
+    assert_eq!(world.cluster.data(GRAPH).await, expected);
+    assert!(world.cluster.context.metrics().encode().contains("norn_query_result_cache_hits_total 1\n"));
+}

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use model::ErrorKind;
+use work_pool::WorkPool;
 
 use crate::account::{MemoryAccount, MemoryCache, MemoryPriority, MemoryShortage};
 
@@ -34,6 +35,16 @@ pub enum ReaderClass {
     GrafanaRule,
     /// A rule of a ruler.
     Rule,
+}
+
+impl ReaderClass {
+    /// Returns the pool for the reader's large work.
+    pub fn work_pool(self) -> WorkPool {
+        match self {
+            Self::Dashboard | Self::GrafanaRule => WorkPool::People,
+            Self::Rule => WorkPool::Rules,
+        }
+    }
 }
 
 /// Why bytes are refused.
@@ -154,6 +165,7 @@ impl MemoryPool {
         };
         let pool_bytes_max = self.bytes_max.saturating_add(extra_bytes);
         let counts = QueryCounters {
+            reader,
             bytes_max,
             priority,
             pool_bytes_max,
@@ -167,6 +179,7 @@ impl MemoryPool {
 
 #[derive(Debug)]
 struct QueryCounters {
+    reader: ReaderClass,
     bytes_max: u64,
     priority: MemoryPriority,
     /// How far this query may fill the pool.
@@ -184,6 +197,11 @@ impl QueryMemory {
     /// Returns memory without limits, of a pool of its own.
     pub fn unlimited() -> Self {
         MemoryPool::new(u64::MAX).query(u64::MAX)
+    }
+
+    /// Returns the pool for the query's large work.
+    pub fn work_pool(&self) -> WorkPool {
+        self.0.1.reader.work_pool()
     }
 
     /// Returns how many bytes are reserved now.
@@ -268,6 +286,11 @@ pub struct MemoryReservation {
 }
 
 impl MemoryReservation {
+    /// Returns the pool for the large work of the query that holds it.
+    pub fn work_pool(&self) -> WorkPool {
+        self.memory.work_pool()
+    }
+
     /// Returns how many bytes are held.
     pub fn bytes(&self) -> u64 {
         self.bytes

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::{JoinError, spawn_blocking};
+use work_pool::WorkPool;
 
 /// Runs work on the runtime's blocking threads.
 ///
@@ -84,6 +85,21 @@ impl WorkSize {
             Self::Small => Ok(work()),
             Self::Large => blocking(work).await,
         }
+    }
+
+    /// Runs the work of a read as [`Self::run`] does, but large work takes its turn in a pool.
+    ///
+    /// # Errors
+    /// If the work panicked on another thread.
+    pub async fn run_in<T: Send + 'static>(
+        self,
+        pool: WorkPool,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        if self == Self::Small || Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+            return Ok(work());
+        }
+        pool.run(work).await
     }
 }
 

@@ -27,6 +27,7 @@ pub(crate) fn register(metrics: &MetricsRegistry, role: &'static str) {
         let help =
             "Secrets and settings that keep their previous value, because their changed files are invalid";
         registry.register("norn_files_rejected", help, crate::files::REJECTED_FILES.clone());
+        work_pool::WorkPool::register(registry);
         registry.register_collector(Box::new(ProcessCollector));
     });
 }

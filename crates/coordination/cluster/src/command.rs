@@ -367,13 +367,19 @@ pub enum ControlCommand {
     },
     /// Makes all queriers refuse some queries. Level 5.
     BlockQuery {
-        /// Replaces a block with the same pattern.
+        /// Replaces a block with the same key.
         block: QueryBlock,
     },
     /// Removes a block; repeating it changes nothing. Level 5.
     UnblockQuery {
         /// The pattern of the block.
         pattern: String,
+        /// Its dashboard, if it has one. Level 8.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        dashboard: String,
+        /// Its panel, if it has one. Level 8.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        panel: String,
     },
     /// Stores or deletes rule groups of the ruler API. Level 7.
     ChangeRules {

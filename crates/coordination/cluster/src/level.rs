@@ -117,6 +117,8 @@ impl ClusterLevel {
     pub const TENANT_RATES: Self = Self(5);
     /// Since this level the state has the queries that were blocked through the API.
     pub const BLOCKED_QUERIES: Self = Self(5);
+    /// Since this level a blocked query may name a dashboard and a panel.
+    pub const BLOCKED_PANELS: Self = Self(8);
     /// Since this level the state has the rule groups that were uploaded through the ruler API.
     pub const UPLOADED_RULES: Self = Self(7);
     /// Since this level ingesters and gateways send lists of series in frames.

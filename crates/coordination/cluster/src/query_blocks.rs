@@ -7,10 +7,10 @@ pub const QUERY_BLOCKS_MAX: usize = 100;
 /// The longest block, its texts together.
 pub const QUERY_BLOCK_BYTES_MAX: usize = 8192;
 
-/// Queries that are refused. The pattern identifies it.
+/// Queries that are refused. Its pattern, dashboard and panel identify it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryBlock {
-    /// The text of a query, or a regular expression.
+    /// The text of a query, or a regular expression. With a dashboard it may be empty, for any query.
     pub pattern: String,
     /// Whether the pattern is a regular expression for the whole text.
     pub is_regex: bool,
@@ -20,10 +20,23 @@ pub struct QueryBlock {
     pub tenant: Option<String>,
     /// Whether the queries of rules are refused too.
     pub includes_rules: bool,
+    /// Blocks only the queries of this Grafana dashboard. Level 8.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub dashboard: String,
+    /// Blocks only those of this panel of the dashboard. Level 8.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub panel: String,
 }
 
 impl QueryBlock {
+    /// Returns what identifies it: its pattern, dashboard and panel.
+    pub fn key(&self) -> [&str; 3] {
+        [&self.pattern, &self.dashboard, &self.panel]
+    }
+
     pub(crate) fn text_bytes(&self) -> usize {
-        self.pattern.len() + self.reason.len() + self.tenant.as_ref().map_or(0, String::len)
+        self.key().map(str::len).iter().sum::<usize>()
+            + self.reason.len()
+            + self.tenant.as_ref().map_or(0, String::len)
     }
 }

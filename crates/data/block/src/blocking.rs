@@ -2,6 +2,7 @@
 
 use model::ErrorReason;
 use service::WorkSize;
+use work_pool::WorkPool;
 
 use crate::error::BlockError;
 
@@ -10,16 +11,21 @@ pub(crate) async fn on_blocking_thread<T: Send + 'static>(
     object: &str,
     work: impl FnOnce() -> Result<T, BlockError> + Send + 'static,
 ) -> Result<T, BlockError> {
-    run(WorkSize::Large, object, work).await
+    run(WorkSize::Large, None, object, work).await
 }
 
-/// Runs CPU-bound work on an object as [`WorkSize::run`] does.
+/// Runs CPU-bound work on an object as [`WorkSize::run`] does; that of a query has a pool.
 pub(crate) async fn run<T: Send + 'static>(
     size: WorkSize,
+    pool: Option<WorkPool>,
     object: &str,
     work: impl FnOnce() -> Result<T, BlockError> + Send + 'static,
 ) -> Result<T, BlockError> {
-    size.run(work).await.map_err(|error| BlockError::Task {
+    let outcome = match pool {
+        Some(pool) => size.run_in(pool, work).await,
+        None => size.run(work).await,
+    };
+    outcome.map_err(|error| BlockError::Task {
         object: object.to_owned(),
         reason: ErrorReason::from_cause(error),
     })?

@@ -176,13 +176,14 @@ impl BlockReader {
         let block = Arc::clone(&self.block);
         let is_small = self.selects_quickly(matchers);
         let matchers = matchers.to_vec();
+        let pool = Some(memory.work_pool());
         let of_query = memory.clone();
         let key = &self.block.meta.chunks_object.key;
         let plan = move || block.plan(&matchers, range, aggregate, limits, &of_query);
         let SelectPlan { labels, fetches, mut held } =
-            blocking::run(WorkSize::small_if(is_small), key, plan).await?;
+            blocking::run(WorkSize::small_if(is_small), pool, key, plan).await?;
         let fetches = stream::iter(fetches).map(|(fetch, mut held)| async move {
-            let rows = self.pages.fetch(fetch, range).await?;
+            let rows = self.pages.fetch(fetch, range, pool).await?;
             held.resize(rows.iter().map(|(.., chunks)| chunks_bytes(chunks)).sum())?;
             Ok::<_, BlockError>((rows, held))
         });
@@ -203,7 +204,7 @@ impl BlockReader {
             series.retain(|series| !series.chunks.is_empty());
             Ok(SelectedSeries { series, memory: held })
         };
-        blocking::run(WorkSize::small_if(is_small), key, sort).await
+        blocking::run(WorkSize::small_if(is_small), pool, key, sort).await
     }
 
     pub(crate) fn pages(&self) -> &PageReader {
@@ -232,7 +233,7 @@ impl BlockReader {
         };
         let Some(page) = page.cloned() else { return Ok(()) };
         let rows = page.rows.clone().collect();
-        self.pages.fetch(vec![(page, rows)], TimeRange::ALL).await.map(drop)
+        self.pages.fetch(vec![(page, rows)], TimeRange::ALL, None).await.map(drop)
     }
 
     /// Returns the label sets of the selected series, ascending; with a limit the first this many. Omits series

@@ -127,6 +127,11 @@ impl Head {
         })
     }
 
+    /// Returns how many series a selector matches at any time. It reads only the index.
+    pub fn count_matches(&self, matchers: &[Matcher]) -> u64 {
+        self.look(|look| Ok(matching::select(look, matchers)?.len()))
+    }
+
     /// Returns the exemplars within a range of series that satisfy all matchers of one of the selectors, sorted by
     /// labels. Works in small steps: exemplars that are added or removed at the same time may be missing.
     ///

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use chunk::EncodedChunk;
 use model::{ErrorKind, LabelSet, Matcher};
-use storage::{QuerySeries, StorageError};
+use storage::{QuerySeries, StorageError, WorkPool};
 
 use crate::external::ExternalLabels;
 use crate::source::ChunkSource;
@@ -42,8 +42,9 @@ pub async fn merge_series(
     parts: Vec<Vec<PartSeries>>,
     external: &ExternalLabels,
     matchers: &[Matcher],
+    pool: WorkPool,
 ) -> Result<Vec<QuerySeries>, StorageError> {
-    merge(parts, external.clone(), external.unchecked(matchers), readable).await
+    merge(parts, external.clone(), external.unchecked(matchers), pool, readable).await
 }
 
 /// Like [`merge_series`], for answers whose series have their external labels already.
@@ -54,8 +55,9 @@ pub async fn merge_attached(
     parts: Vec<Vec<PartSeries>>,
     external: &ExternalLabels,
     matchers: &[Matcher],
+    pool: WorkPool,
 ) -> Result<Vec<QuerySeries>, StorageError> {
-    merge(parts, ExternalLabels::default(), external.unchecked(matchers), readable).await
+    merge(parts, ExternalLabels::default(), external.unchecked(matchers), pool, readable).await
 }
 
 /// Like [`merge_series`], for callers that pass encoded series on.
@@ -66,14 +68,16 @@ pub async fn merge_parts(
     parts: Vec<Vec<PartSeries>>,
     external: &ExternalLabels,
     matchers: &[Matcher],
+    pool: WorkPool,
 ) -> Result<Vec<PartSeries>, StorageError> {
-    merge(parts, external.clone(), external.unchecked(matchers), |parts| parts).await
+    merge(parts, external.clone(), external.unchecked(matchers), pool, |parts| parts).await
 }
 
 async fn merge<T: Send + 'static>(
     parts: Vec<Vec<PartSeries>>,
     attached: ExternalLabels,
     unchecked: Vec<Matcher>,
+    pool: WorkPool,
     finish: fn(Vec<PartSeries>) -> Vec<T>,
 ) -> Result<Vec<T>, StorageError> {
     let is_small = parts.iter().map(Vec::len).sum::<usize>() <= INLINE_SERIES_MAX;
@@ -81,7 +85,7 @@ async fn merge<T: Send + 'static>(
     if is_small {
         return Ok(merge());
     }
-    tokio::task::spawn_blocking(merge).await.map_err(|error| {
+    pool.run(merge).await.map_err(|error| {
         StorageError::with_source(ErrorKind::Internal, format!("merging answers failed: {error}"), error)
     })
 }

@@ -22,6 +22,8 @@ pub struct ShardMark {
     pub memory: u64,
     /// How many changes there were.
     pub count: u64,
+    /// Identifies the log entry of the last one, by which other replicas find their own count; 0 if unknown.
+    pub entry_hash: u64,
 }
 
 /// The changes since a mark.

@@ -34,3 +34,4 @@ pub use query::{
 };
 pub use reads::{ClusterRead, ReadBy, ShardRead};
 pub use series_labels::{InvalidLabels, SentLabels, SeriesLabels};
+pub use work_pool::{WorkPool, take_turns};

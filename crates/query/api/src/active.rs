@@ -6,12 +6,12 @@ use std::sync::Arc;
 use model::TimestampMs;
 use serde::Serialize;
 
-use crate::ApiError;
-use crate::as_json;
+use crate::costs::CostGrouping;
 use crate::endpoint::ApiResponse;
 use crate::params::Params;
 use crate::queries::ActiveQuery;
 use crate::query_api::QueryApi;
+use crate::{ApiError, QueryOrigin, Steps, as_json};
 
 /// Default number of query texts to list.
 const TOP_DEFAULT: usize = 100;
@@ -21,6 +21,8 @@ const TOP_DEFAULT: usize = 100;
 struct ActiveQueryJson {
     id: u64,
     query: Arc<str>,
+    range: Steps,
+    origin: Arc<QueryOrigin>,
     state: &'static str,
     #[serde(serialize_with = "as_json::rfc3339")]
     start_time: TimestampMs,
@@ -34,6 +36,8 @@ impl ActiveQueryJson {
         Self {
             id: query.id,
             query: query.text,
+            range: query.steps,
+            origin: query.origin,
             state: if query.is_waiting { "waiting" } else { "running" },
             start_time: query.started_ms,
             duration_seconds: query.age.as_secs_f64(),
@@ -49,10 +53,15 @@ pub(crate) async fn list(api: Arc<QueryApi>, params: Params) -> Result<ApiRespon
     Ok(ApiResponse::from_data(queries.len() * 8, queries))
 }
 
-/// Lists the cost of recent queries by query text, most expensive first.
+/// Lists the cost of recent queries by query text, or with `by=origin` by panel and rule group, most expensive first.
 pub(crate) async fn top(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let limit = params.limit()?.unwrap_or(TOP_DEFAULT);
-    let mut costs = api.queries.costs(&params.caller);
+    let grouping = match params.get("by") {
+        "" | "query" => CostGrouping::Text,
+        "origin" => CostGrouping::Origin,
+        _ => return Err(ApiError::parameter("by", "expected query or origin")),
+    };
+    let mut costs = api.queries.costs(&params.caller, grouping);
     costs.truncate(limit);
     Ok(ApiResponse::from_data(costs.len() * 10, costs))
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use model::{LabelSet, MatchOp, Matcher, TimestampMs};
 use promql::ast::{BinaryOp, NodeKind};
 use promql::{Expr, MatrixSeries, QueryError, QueryOptions, QueryValue, SeriesPart};
-use storage::MemoryReservation;
+use storage::{MemoryReservation, WorkPool};
 
 use self::findings::{Cause, Findings, Movement};
 use self::spike::GraphLine;
@@ -172,7 +172,7 @@ fn pointed_line(params: &Params) -> Result<Option<LabelSet>, ApiError> {
 }
 
 async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = WorkPool::People.run(work).await;
     done.map_err(|error| ApiError::Internal(format!("the series were not compared: {error}")))
 }
 

@@ -1,16 +1,37 @@
-//! The cost of recent queries, grouped by query text: shows which query to optimise first.
+//! The cost of recent queries, grouped by query text or by panel: shows which query to optimise first.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::{TenantScope, TimestampMs};
 use serde::Serialize;
 
-use crate::as_json;
+use crate::{QueryOrigin, Steps, as_json};
 
 /// Number of finished queries that are remembered.
 const ENDED_MAX: usize = 10_000;
+/// How many users are named for each group.
+const USERS_MAX: usize = 10;
+
+/// Which queries cost together.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CostGrouping {
+    Text,
+    /// Those of one panel or rule group. Queries that name neither are left out.
+    Origin,
+}
+
+impl CostGrouping {
+    fn key(self, query: &EndedQuery) -> Option<[&str; 3]> {
+        let QueryOrigin { dashboard, panel, rule_group, .. } = &*query.origin;
+        match self {
+            Self::Text => Some([&query.text, "", ""]),
+            Self::Origin if dashboard.is_empty() && rule_group.is_empty() => None,
+            Self::Origin => Some([dashboard, panel, rule_group]),
+        }
+    }
+}
 
 /// The cost of one query.
 #[derive(Clone, Debug)]
@@ -18,6 +39,8 @@ pub(crate) struct EndedQuery {
     /// What it could read.
     pub(crate) scope: TenantScope,
     pub(crate) text: Arc<str>,
+    pub(crate) steps: Steps,
+    pub(crate) origin: Arc<QueryOrigin>,
     pub(crate) ended_ms: TimestampMs,
     pub(crate) queued: Duration,
     pub(crate) evaluated: Duration,
@@ -26,13 +49,20 @@ pub(crate) struct EndedQuery {
     pub(crate) succeeded: bool,
 }
 
-/// The total cost of the queries with one text.
+/// The total cost of a group of queries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QueryCost {
-    /// The text, cut when it is long.
+    /// The text of the slowest, cut when it is long.
     #[serde(rename = "query")]
     pub text: Arc<str>,
+    /// The evaluation times of the slowest.
+    #[serde(rename = "range")]
+    pub steps: Steps,
+    /// Who sent the slowest.
+    pub origin: Arc<QueryOrigin>,
+    /// The first few users who asked.
+    pub users: BTreeSet<String>,
     /// How often it ran.
     pub count: u64,
     /// How often it had no result: an error, or its caller went away.
@@ -68,23 +98,27 @@ impl Ended {
         self.0.push_back(query);
     }
 
-    /// Returns the cost of each text that was asked within a scope, longest total evaluation time first.
-    pub(crate) fn costs(&self, scope: &TenantScope) -> Vec<QueryCost> {
-        let mut by_text = HashMap::<&Arc<str>, QueryCost>::new();
+    /// Returns the cost of each group that was asked within a scope, longest total evaluation time first.
+    pub(crate) fn costs(&self, scope: &TenantScope, grouping: CostGrouping) -> Vec<QueryCost> {
+        let mut groups = HashMap::new();
         for query in self.0.iter().filter(|query| scope.covers(&query.scope)) {
-            let cost = by_text.entry(&query.text).or_insert_with(|| QueryCost::new(&query.text));
+            let Some(key) = grouping.key(query) else { continue };
+            let cost = groups.entry(key).or_insert_with(|| QueryCost::new(query));
             cost.add(query);
         }
-        let mut costs: Vec<QueryCost> = by_text.into_values().collect();
+        let mut costs: Vec<QueryCost> = groups.into_values().collect();
         costs.sort_unstable_by(|a, b| b.evaluated.cmp(&a.evaluated).then_with(|| a.text.cmp(&b.text)));
         costs
     }
 }
 
 impl QueryCost {
-    fn new(text: &Arc<str>) -> Self {
+    fn new(query: &EndedQuery) -> Self {
         Self {
-            text: Arc::clone(text),
+            text: Arc::clone(&query.text),
+            steps: query.steps,
+            origin: Arc::clone(&query.origin),
+            users: BTreeSet::new(),
             count: 0,
             failed: 0,
             evaluated: Duration::ZERO,
@@ -100,7 +134,15 @@ impl QueryCost {
         self.count += 1;
         self.failed += u64::from(!query.succeeded);
         self.evaluated += query.evaluated;
-        self.slowest = self.slowest.max(query.evaluated);
+        if query.evaluated > self.slowest {
+            self.slowest = query.evaluated;
+            self.text = Arc::clone(&query.text);
+            self.steps = query.steps;
+            self.origin = Arc::clone(&query.origin);
+        }
+        if !query.origin.user.is_empty() && self.users.len() < USERS_MAX {
+            self.users.insert(query.origin.user.clone());
+        }
         self.queued += query.queued;
         self.samples_read += query.samples_read;
         self.peak_bytes = self.peak_bytes.max(query.peak_bytes);
@@ -116,6 +158,8 @@ mod tests {
         EndedQuery {
             scope: TenantScope::All,
             text: text.into(),
+            steps: Steps::instant(TimestampMs(0)),
+            origin: Arc::default(),
             ended_ms: TimestampMs(seconds as i64),
             queued: Duration::from_secs(1),
             evaluated: Duration::from_secs(seconds),
@@ -129,7 +173,7 @@ mod tests {
     fn queries_of_one_text_cost_together() {
         let mut ended = Ended::default();
         [query("b", 3, 5), query("a", 4, 1), query("b", 2, 7)].into_iter().for_each(|one| ended.push(one));
-        let costs = ended.costs(&TenantScope::All);
+        let costs = ended.costs(&TenantScope::All, CostGrouping::Text);
         let seconds = costs.iter().map(|cost| (&*cost.text, cost.evaluated.as_secs())).collect::<Vec<_>>();
         assert_eq!(seconds, [("b", 5), ("a", 4)], "the dearest first");
         let b = &costs[0];
@@ -142,7 +186,7 @@ mod tests {
         let mut ended = Ended::default();
         ended.push(query("old", 9, 0));
         (0..ENDED_MAX).for_each(|_| ended.push(query("new", 1, 0)));
-        let costs = ended.costs(&TenantScope::All);
+        let costs = ended.costs(&TenantScope::All, CostGrouping::Text);
         assert_eq!(costs.iter().map(|cost| (&*cost.text, cost.count)).collect::<Vec<_>>(), [("new", 10_000)]);
     }
 }

@@ -19,6 +19,7 @@ use http::{Method, StatusCode};
 use response_body::{ResponseBody, compress_parts, stream_parts};
 use route_table::{Handlers, Reply, on};
 use serde::Serialize;
+use storage::WorkPool;
 
 use crate::ApiError;
 use crate::json_writer::JsonWriter;
@@ -212,8 +213,7 @@ async fn respond(reply: ApiResponse, takes_gzip: bool) -> Response {
             ResponseBody::Parts(parts) => (stream_parts(parts), false),
         }
     };
-    let encoded =
-        if weight <= INLINE_WEIGHT_MAX { Ok(encode()) } else { tokio::task::spawn_blocking(encode).await };
+    let encoded = if weight <= INLINE_WEIGHT_MAX { Ok(encode()) } else { WorkPool::People.run(encode).await };
     match encoded {
         Ok((body, is_gzip)) => {
             let mut response = json_response(StatusCode::OK, body);

@@ -29,13 +29,13 @@ pub enum ApiError {
     /// The query timed out while it waited for a permit to run.
     #[error(
         "query timed out in query queue: it waited for the {timeout} that --query.timeout or the parameter timeout allows, \
-         while --query.max-concurrency={concurrency_max} queries ran"
+         while {limit} queries ran"
     )]
     QueueTimeout {
         /// The query's timeout.
         timeout: String,
-        /// How many queries run at once.
-        concurrency_max: usize,
+        /// The flag that says how many such queries run at once, with its value.
+        limit: String,
     },
     /// All permits to run are in use, and the queue is full.
     #[error(

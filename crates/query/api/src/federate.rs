@@ -22,7 +22,7 @@ use http::{HeaderValue, StatusCode, header};
 use model::{IntervalAggregate, Matcher, SampleValue, Samples, TimeRange};
 use response_body::{PartSender, ResponseBody, compress_parts, stream_parts};
 use route_table::{Handlers, get};
-use storage::{Queryable, ResolutionRange, SelectRequest, SeriesSet, WantedSamples};
+use storage::{Queryable, ResolutionRange, SelectRequest, SeriesSet, WantedSamples, WorkPool};
 
 use crate::ApiError;
 use crate::endpoint::{compress, takes_gzip};
@@ -85,7 +85,7 @@ async fn respond(
     // The response has no place for a warning, so `--query.partial-response` does not apply: only the caller may ask for that.
     let sets = api.queries.read(read_scope(&params), run).await?;
     let mut reserved = memory.empty();
-    let written = tokio::task::spawn_blocking(move || {
+    let written = WorkPool::People.run(move || {
         let newest = newest(&sets, range)?;
         reserved.grow(estimate_bytes(&newest, format.wire) as u64).map_err(storage::StorageError::from)?;
         let body = ResponseBody::begin(|sender| async move {

@@ -9,6 +9,7 @@ use model::LabelSet;
 use model::labels::{METRIC_NAME, is_legacy_label_name, quote};
 use promql::ast::{BinaryExpr, BinaryOp, MatchCardinality, NodeId, NodeKind, ValueType, VectorMatching};
 use promql::{Expr, QueryError, QueryValue};
+use storage::WorkPool;
 
 use self::external::ExternalMismatch;
 use crate::ApiError;
@@ -88,7 +89,7 @@ pub(crate) async fn examine(api: &QueryApi, params: &Params, expr: &Expr) -> Res
         let query = params.get("query").to_owned();
         let rhs_start = expr.node(binary.rhs).span.start as usize;
         let external = api.queries.external_names();
-        let work = tokio::task::spawn_blocking(move || operands.compare(node, &query, rhs_start, &external));
+        let work = WorkPool::People.run(move || operands.compare(node, &query, rhs_start, &external));
         let (mut join, fails) = work
             .await
             .map_err(|error| ApiError::Internal(format!("the series were not compared: {error}")))?;

@@ -60,7 +60,7 @@ pub use costs::QueryCost;
 pub use error::ApiError;
 pub use external::External;
 pub use openapi::with_openapi;
-pub use origin::RequestOrigin;
+pub use origin::{AskedQuery, QueryOrigin, RequestOrigin};
 pub use queries::{ActiveQuery, BlockList, Queries, QueryAdmission, QueryContext, QueryPorts, RemoteSource};
 pub use query_api::QueryApi;
 pub use routes::query_routes;

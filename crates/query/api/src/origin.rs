@@ -1,4 +1,4 @@
-//! The origin of the current request, for the query log and for usage.
+//! The origin of the current request, and of a query, for the lists of queries, the query log and usage.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -6,6 +6,61 @@ use std::sync::Arc;
 
 use axum::extract::{ConnectInfo, Request};
 use http::Method;
+use serde::Serialize;
+
+use crate::params::Params;
+use crate::sources::Steps;
+
+/// How much of each name in a [`QueryOrigin`] is kept.
+const NAME_BYTES_MAX: usize = 256;
+
+/// Who says that they sent a query. It is only a claim, and gives no right. Unknown names are empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct QueryOrigin {
+    /// The uid of a Grafana dashboard.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub dashboard: String,
+    /// The id of one of its panels.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub panel: String,
+    /// A user of Grafana.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub user: String,
+    /// The file and the name of a rule group, with a semicolon between them.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub rule_group: String,
+    /// Whether the querier of another cluster has passed the query on.
+    #[serde(rename = "throughHub", skip_serializing_if = "std::ops::Not::not")]
+    pub is_through_hub: bool,
+}
+
+/// A query, as other clusters are told of it.
+#[derive(Clone, Debug)]
+pub struct AskedQuery {
+    /// Cut when it is long.
+    pub text: Arc<str>,
+    /// The evaluation times.
+    pub steps: Steps,
+    /// Who sent it.
+    pub origin: Arc<QueryOrigin>,
+    /// Whether it takes turns with other large queries. One on which an alert may depend does not.
+    pub may_queue: bool,
+}
+
+impl QueryOrigin {
+    /// Returns as much of a name as an origin keeps.
+    pub fn cut_name(name: &str) -> String {
+        name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned()
+    }
+
+    /// Reads the headers of Grafana.
+    pub(crate) fn from_headers(params: &Params) -> Self {
+        let [dashboard, panel, user] = ["x-dashboard-uid", "x-panel-id", "x-grafana-user"]
+            .map(|name| Self::cut_name(&String::from_utf8_lossy(params.header_bytes(name))));
+        Self { dashboard, panel, user, ..Self::default() }
+    }
+}
 
 /// An HTTP request, as the query log records it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

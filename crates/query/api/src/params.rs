@@ -54,6 +54,11 @@ impl Params {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
+    /// Returns the first value of a header that need not be ASCII; empty without one.
+    pub(crate) fn header_bytes(&self, name: &str) -> &[u8] {
+        self.headers.get(name).map_or(&[], http::HeaderValue::as_bytes)
+    }
+
     /// Returns all values of a header that are text.
     pub(crate) fn headers(&self, name: &str) -> impl Iterator<Item = &str> {
         self.headers.get_all(name).iter().filter_map(|value| value.to_str().ok())

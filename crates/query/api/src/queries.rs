@@ -1,7 +1,7 @@
 //! The queries of one process: admission, queueing, tracking and cancellation.
 //!
 //! 1. A query is entered in the list of active ones (`tracking`). Unless it is `blocked`, it waits for a permit to run. The wait counts against the
-//!    query's timeout, and the queue is bounded.
+//!    query's timeout, and the queue is bounded. Before that, it may wait for an equal query (`sharing`).
 //! 2. It runs with a view of the data. Its `context` carries the caller, the deadline and the permit, and says when an attempt
 //!    must be repeated.
 //! 3. However it ends - result, error, timeout, cancelled by id, or dropped because its caller went away - its
@@ -16,6 +16,7 @@ mod fair_semaphore;
 mod gate;
 mod noting;
 mod scoped;
+mod sharing;
 mod tracking;
 
 use std::future::Future;
@@ -24,7 +25,7 @@ use std::sync::Arc;
 use access::Caller;
 use model::TimestampMs;
 use parking_lot::Mutex;
-use promql::{Engine, QueryOptions, QueryResult};
+use promql::{Engine, QueryControl, QueryOptions, QueryResult};
 use storage::{QueryMemory, Queryable, ReaderClass};
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field, info_span};
@@ -35,13 +36,14 @@ pub use self::context::{QueryAdmission, QueryContext};
 use self::gate::QueryGate;
 pub use self::gate::RemoteSource;
 use self::scoped::ScopedView;
+use self::sharing::{SharedCall, SharedQueries};
 pub use self::tracking::ActiveQuery;
 use self::tracking::{RunningQueries, TrackedQuery};
-use crate::ApiError;
 use crate::costs::Ended;
 use crate::sources::{
     Completeness, QueryLimits, QueryObserver, QueryReport, QueryRequest, ReadScope, Steps, ViewSource,
 };
+use crate::{ApiError, AskedQuery};
 
 /// The dependencies that queries need.
 pub struct QueryPorts {
@@ -68,6 +70,7 @@ pub struct Queries {
     rule_gate: Arc<QueryGate>,
     /// For Grafana's alerts. Any client can claim to be one, so they get none of the permits of rules.
     alert_gate: Arc<QueryGate>,
+    shared: SharedQueries,
     blocks: Arc<BlockList>,
     active: Mutex<RunningQueries>,
     ended: Mutex<Ended>,
@@ -97,6 +100,7 @@ impl Queries {
             label_gate: QueryGate::new(&ports.limits, ReaderClass::Dashboard),
             rule_gate: QueryGate::new(&ports.limits, ReaderClass::Rule),
             alert_gate: QueryGate::new(&ports.limits, ReaderClass::GrafanaRule),
+            shared: SharedQueries::new(&ports.engine),
             ports,
             blocks: Arc::default(),
             active: Mutex::default(),
@@ -151,11 +155,21 @@ impl Queries {
         &self,
         request: QueryRequest<'_>,
         scope: ReadScope,
+        options: QueryOptions,
+    ) -> Result<(QueryResult, QueryReport), ApiError> {
+        self.run_for_client(request, scope, options, None).await
+    }
+
+    async fn run_for_client(
+        &self,
+        request: QueryRequest<'_>,
+        scope: ReadScope,
         mut options: QueryOptions,
+        call: Option<&SharedCall>,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         let gate = if scope.is_from_alert { &self.alert_gate } else { &self.gate };
         options.observer = self.usage_observer(&scope.caller, "query").filter(|_| scope.counts_usage);
-        self.run_tracked(gate, &*self.ports.views, request, scope, options)
+        self.run_tracked(gate, &*self.ports.views, request, scope, options, call)
             .instrument(query_span(request))
             .await
     }
@@ -173,7 +187,7 @@ impl Queries {
         let observer = self.usage_observer(&scope.caller, "rule");
         let options = QueryOptions { observer, use_cache: true, ..QueryOptions::default() };
         let (result, _) = self
-            .run_tracked(&self.rule_gate, views, request, scope, options)
+            .run_tracked(&self.rule_gate, views, request, scope, options, None)
             .instrument(query_span(request))
             .await?;
         Ok(result)
@@ -189,7 +203,7 @@ impl Queries {
         scope: ReadScope,
         views: &dyn ViewSource,
     ) -> Result<QueryResult, ApiError> {
-        let run = self.run_tracked(&self.gate, views, request, scope, QueryOptions::default());
+        let run = self.run_tracked(&self.gate, views, request, scope, QueryOptions::default(), None);
         Ok(run.instrument(query_span(request)).await?.0)
     }
 
@@ -201,17 +215,31 @@ impl Queries {
         request: QueryRequest<'_>,
         scope: ReadScope,
         options: QueryOptions,
+        call: Option<&SharedCall>,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         let engine_timeout = self.engine().timeout();
         let timeout = options.timeout.unwrap_or(engine_timeout).min(engine_timeout);
         let control =
             self.engine().for_reader(gate.reader).for_tenant(scope.caller.memory()).control(Some(timeout));
-        let mut tracked = self.track(&scope.caller, request, control);
-        let response = match self.blocks.check(request.text, &scope.caller, gate.reader == ReaderClass::Rule)
-        {
+        let mut tracked = self.track(&scope.caller, &scope.origin, request, control);
+        let response = match self.blocks.check(
+            request.text,
+            &scope.caller,
+            &scope.origin,
+            gate.reader == ReaderClass::Rule,
+        ) {
             Ok(()) => {
-                let context = QueryContext::new(gate, scope, tracked.began, timeout);
-                self.run_attempts(&mut tracked, context, views, request, options).await
+                let query = AskedQuery {
+                    text: Arc::clone(&tracked.report.text),
+                    steps: request.steps,
+                    origin: Arc::clone(&scope.origin),
+                    may_queue: gate.reader == ReaderClass::Dashboard,
+                };
+                let context = QueryContext::new(gate, scope, Some(query), tracked.began, timeout);
+                match call {
+                    Some(call) => self.take_or_evaluate(call, &mut tracked, context, options).await,
+                    None => self.run_attempts(&mut tracked, context, views, request, options).await,
+                }
             }
             Err(refusal) => {
                 tracked.report.is_blocked = true;
@@ -246,7 +274,10 @@ impl Queries {
             options.selects_as_written = views.reads_other_systems();
             options.timeout = Some(context.time_left());
             let span = info_span!(target: "spans", "promqlEval");
-            let engine = self.engine().clone().with_external_names(views.external_names());
+            let engine = self
+                .engine()
+                .for_reader(context.admission().reader())
+                .with_external_names(views.external_names());
             let outcome = evaluate(&engine, request, Arc::clone(&view), &options).instrument(span).await;
             if !context.must_retry(&outcome) {
                 break (outcome?, view);
@@ -254,11 +285,9 @@ impl Queries {
         };
         tracked.report.reads = view.reads();
         result.warnings.extend(view.warnings());
-        tracked.report.succeeded = true;
-        tracked.report.samples_read = result.stats.samples_read;
         tracked.report.reused_steps = result.reused_steps;
-        let evaluated = tracked.began.elapsed().saturating_sub(tracked.report.queued);
-        Ok((result, QueryReport { evaluated, ..tracked.report.clone() }))
+        let report = tracked.succeed(result.stats.samples_read);
+        Ok((result, report))
     }
 
     /// Shows a query as waiting until it is admitted or cancelled.
@@ -351,8 +380,43 @@ impl Queries {
         }
     }
 
+    /// Runs a part of another cluster's query as [`Queries::read_for_others`] does, and lists it like a query of this cluster.
+    /// `read` counts its samples in the handle that it gets.
+    ///
+    /// # Errors
+    /// Fails like [`Queries::read_own`].
+    pub async fn run_for_others<T, F: Future<Output = Result<T, ApiError>>>(
+        &self,
+        completeness: Completeness,
+        query: AskedQuery,
+        read: impl Fn(QueryAdmission, QueryControl) -> F,
+    ) -> Result<T, ApiError> {
+        let scope = ReadScope::new(&Caller::UNRESTRICTED, completeness);
+        let request = QueryRequest { text: &query.text, steps: query.steps };
+        let mut tracked = self.track(&scope.caller, &query.origin, request, self.engine().control(None));
+        let mut context =
+            QueryContext::new(&self.label_gate, scope, Some(query), tracked.began, self.engine().timeout());
+        let outcome = loop {
+            if let Err(refusal) = self.wait_for_permit(&mut tracked, &context).await {
+                break Err(refusal);
+            }
+            let outcome = tokio::select! {
+                outcome = read(context.admission(), tracked.control.clone()) => outcome,
+                error = tracked.control.stopped() => break Err(error.into()),
+            };
+            if !context.must_retry(&outcome) {
+                break outcome;
+            }
+        };
+        match &outcome {
+            Ok(_) => drop(tracked.succeed(tracked.control.samples_read())),
+            Err(error) => tracked.report.error = Some(error.to_string()),
+        }
+        outcome
+    }
+
     fn read_context(&self, scope: ReadScope) -> QueryContext {
-        QueryContext::new(&self.label_gate, scope, Instant::now(), self.engine().timeout())
+        QueryContext::new(&self.label_gate, scope, None, Instant::now(), self.engine().timeout())
     }
 }
 

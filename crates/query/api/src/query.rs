@@ -16,7 +16,7 @@ use crate::json_writer::{JsonWriter, Members};
 use crate::params::{NANOS_PER_MS, Params, parse_bool, parse_duration_ns};
 use crate::query_api::QueryApi;
 use crate::sources::{AsCluster, Completeness, QueryReport, QueryRequest, ReadScope, Steps};
-use crate::{ApiError, TRUNCATED, explain};
+use crate::{ApiError, QueryOrigin, TRUNCATED, explain};
 use arrow::ResultTable;
 pub(crate) use options::options;
 use result::write_value;
@@ -65,7 +65,7 @@ fn json_text(write: impl FnOnce(&mut JsonWriter)) -> String {
 }
 
 /// `/api/v1/query`: `query`, and optional `time`, `timeout`, `lookback_delta`, `limit`, `stats`, `cost`,
-/// `max_series`, `max_samples_read`, `max_query_duration`, `max_source_resolution`.
+/// `max_series`, `max_samples_read`, `max_query_duration`, `max_source_resolution`, `max_age`.
 pub(crate) async fn instant(api: Arc<QueryApi>, params: Params) -> Result<ApiResponse, ApiError> {
     let limit = params.limit()?;
     let time_ms = params.time_or("time", api.queries.now_ms())?;
@@ -88,7 +88,13 @@ async fn evaluate(
     let (options, stats) = options_and_stats(params, api.queries.engine(), steps)?;
     let estimate = cost::estimate_if_requested(api, params, steps, &options).await?;
     let request = QueryRequest { text: params.get("query"), steps };
-    let (result, report) = api.queries.run(request, read_scope(params), options).await?;
+    let age_max = options::age_max(params)?;
+    // The actual cost beside an estimate is that of an evaluation.
+    let (result, report) = if estimate.is_some() {
+        api.queries.run(request, read_scope(params), options).await?
+    } else {
+        api.queries.run_shared(request, read_scope(params), options, age_max).await?
+    };
     let extras = ResultExtras { stats, report, estimate };
     Ok(respond(result, limit, params, extras).with_warning(stats_warning(params)))
 }
@@ -170,6 +176,7 @@ pub(crate) fn read_scope(params: &Params) -> ReadScope {
         as_cluster: as_cluster(params),
         is_from_alert,
         counts_usage,
+        origin: Arc::new(QueryOrigin::from_headers(params)),
         ..ReadScope::new(&params.caller, completeness)
     }
 }

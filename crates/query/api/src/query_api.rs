@@ -28,6 +28,8 @@ pub struct QueryApi {
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
     /// Changes stored data; `None` when that is switched off.
     pub admin: Option<Arc<dyn Admin>>,
+    /// Whether the querier belongs to a cluster. A hub that does not has no `admin`, whatever its flags say.
+    pub has_state: bool,
 }
 
 impl QueryApi {

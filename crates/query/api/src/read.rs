@@ -23,7 +23,9 @@ use proto::prometheus::{
 };
 use request_body::{read_body, request_memory};
 use route_table::{Handlers, post};
-use storage::{MemoryReservation, QuerySeries, Queryable, ResolutionRange, SelectRequest, WantedSamples};
+use storage::{
+    MemoryReservation, QuerySeries, Queryable, ResolutionRange, SelectRequest, WantedSamples, WorkPool,
+};
 
 use crate::ApiError;
 use crate::params::parsing::{off_thread, reserve_matchers};
@@ -106,7 +108,7 @@ async fn respond(api: &Arc<QueryApi>, request: Request) -> Result<Response, ApiE
         return Ok(chunked::respond(selected));
     }
     let mut reserved = memory.empty();
-    let encoded = tokio::task::spawn_blocking(move || {
+    let encoded = WorkPool::People.run(move || {
         let mut results = Vec::with_capacity(selected.len());
         for (range, set) in &selected {
             let timeseries: Result<Vec<TimeSeries>, ApiError> = set

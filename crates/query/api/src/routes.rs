@@ -20,6 +20,7 @@ use crate::{
 
 const INSTANT_OPTIONS: &[Parameter] = &[
     Time("time"),
+    Text("max_age"),
     Text("timeout"),
     Count("limit"),
     Text("lookback_delta"),
@@ -282,7 +283,7 @@ fn cluster_statuses(api: &Arc<QueryApi>) -> Vec<Route> {
         Endpoint::new(Cancel, "/api/v1/status/active_queries/{id}/cancel", "Cancel a query")
             .serve(post_route(api, active::cancel, Object)),
         Endpoint::new(Read, "/api/v1/status/top_queries", "List the cost of recent queries")
-            .accepts(&[Count("limit")])
+            .accepts(&[Count("limit"), Text("by")])
             .serve(route(api, active::top, List)),
     ]
 }
@@ -295,11 +296,18 @@ fn query_blocks(api: &Arc<QueryApi>) -> Vec<Route> {
             Object,
         )),
         Endpoint::new(Admin, "/api/v1/admin/blocked_queries", "Block a query")
-            .requires(&[Text("pattern")])
-            .accepts(&[Text("regex"), Text("reason"), Text("tenant"), Text("include_rules")])
+            .accepts(&[
+                Text("pattern"),
+                Text("dashboard"),
+                Text("panel"),
+                Text("regex"),
+                Text("reason"),
+                Text("tenant"),
+                Text("include_rules"),
+            ])
             .serve(post_route(api, blocked_queries::block, Object)),
         Endpoint::new(Admin, "/api/v1/admin/blocked_queries/remove", "Unblock a query")
-            .requires(&[Text("pattern")])
+            .accepts(&[Text("pattern"), Text("dashboard"), Text("panel")])
             .serve(post_route(api, blocked_queries::unblock, Object)),
     ]
 }

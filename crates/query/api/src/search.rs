@@ -15,7 +15,7 @@ use axum::response::IntoResponse;
 use http::{Method, header};
 use model::{MatchOp, Matcher, TimeRange, regexp};
 use route_table::{Handlers, Reply, on};
-use storage::{LabelRequest, LabelResponse, Queryable};
+use storage::{LabelRequest, LabelResponse, Queryable, WorkPool};
 
 use crate::endpoint::{BYTES_PER_ELEMENT, refuse};
 use crate::json_writer::JsonWriter;
@@ -163,7 +163,7 @@ async fn search(api: &QueryApi, sought: SearchSubject, params: &Params) -> Resul
             });
         })
     };
-    let written = tokio::task::spawn_blocking(respond).await;
+    let written = WorkPool::People.run(respond).await;
     written.map_err(|error| ApiError::Internal(format!("the answer could not be written: {error}")))
 }
 

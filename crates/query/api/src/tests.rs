@@ -10,4 +10,5 @@ mod incidents;
 mod insight;
 mod requests;
 mod searches;
+mod sharing;
 mod support;

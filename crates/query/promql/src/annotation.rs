@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::ast::{NodeId, PositionRange};
 use crate::error::position;
+use crate::exec::RaisedSteps;
 
 /// How many different annotations one query may gather; further ones are dropped.
 const GATHERED_MAX: usize = 10_000;
@@ -30,6 +31,8 @@ pub(crate) struct AnnotationLocation {
 #[derive(Debug, Default)]
 pub(crate) struct QueryAnnotations {
     found: BTreeMap<(AnnotationLevel, String), AnnotationLocation>,
+    /// The steps behind those about raised counts, as far as they were evaluated in this process.
+    pub(crate) raised: Vec<(AnnotationLocation, RaisedSteps)>,
 }
 
 impl QueryAnnotations {
@@ -41,8 +44,17 @@ impl QueryAnnotations {
         *last = (*last).max(location);
     }
 
+    /// Adds the info about raised counts, unless there are no such steps.
+    pub(crate) fn add_raised(&mut self, location: AnnotationLocation, steps: RaisedSteps) {
+        if let Some(text) = steps.text() {
+            self.add(AnnotationLevel::Info, text, location);
+            self.raised.push((location, steps));
+        }
+    }
+
     /// Adds the annotations of another evaluation.
     pub(crate) fn extend(&mut self, other: Self) {
+        self.raised.extend(other.raised);
         other.found.into_iter().for_each(|((level, text), location)| self.add(level, text, location));
     }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use storage::MemoryReservation;
+
 use crate::error::QueryError;
 use crate::exec::{QueryBudget, StopReason};
 
@@ -28,6 +30,19 @@ impl QueryControl {
     /// Waits until the query is stopped; returns the error that it ends with.
     pub async fn stopped(&self) -> QueryError {
         self.0.stopped().await
+    }
+
+    /// Waits until a range query finds that the result cache will not keep its result.
+    pub async fn bypasses_cache(&self) {
+        self.0.uncached().wait().await;
+    }
+
+    /// Reserves memory for the query.
+    ///
+    /// # Errors
+    /// If the query, its tenant or the process has no more.
+    pub fn reserve(&self, bytes: u64) -> Result<MemoryReservation, QueryError> {
+        Ok(self.0.memory.reserve(bytes)?)
     }
 
     /// Stops the query: it ends with [`QueryError::Cancelled`], and its workers stop at their next block of series.

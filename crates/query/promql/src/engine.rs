@@ -55,6 +55,8 @@ pub struct Engine {
     pub(crate) reader: ReaderClass,
     pub(crate) tenant_memory: Option<TenantMemory>,
     pub(crate) observer: Option<SelectObserver>,
+    /// Counts the samples of the fragments that it evaluates.
+    pub(crate) fragment_control: Option<QueryControl>,
 }
 
 impl Engine {
@@ -72,6 +74,7 @@ impl Engine {
             reader: ReaderClass::Dashboard,
             tenant_memory: None,
             observer: None,
+            fragment_control: None,
         }
     }
 

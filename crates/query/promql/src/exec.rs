@@ -44,6 +44,7 @@ use storage::{MemoryReservation, SeriesSet};
 pub(crate) use self::budget::{QueryBudget, StopReason};
 use self::evaluator::Evaluator;
 pub(crate) use self::fold::{FoldedSeries, Folding, forget_first_hint};
+pub(crate) use self::histogram::RaisedSteps;
 pub use self::measure::NodeStats;
 pub(crate) use self::measure::QueryMeasurements;
 use self::measure::StepSamples;

@@ -150,7 +150,7 @@ impl QueryPushdown<'_> {
         let config = Arc::clone(&self.engine.config);
         let nodes = nodes.to_vec();
         let cut = move || runs::cut(&expr, &plan, &config, boundaries, &nodes);
-        if work <= INLINE_CUT_WORK_MAX { cut() } else { on_pool(cut).await }
+        if work <= INLINE_CUT_WORK_MAX { cut() } else { on_pool(self.budget.work_pool(), cut).await }
     }
 
     /// Has an evaluator evaluate the tasks of a span, or evaluates them here if it has none or that one fails.
@@ -258,7 +258,7 @@ impl QueryPushdown<'_> {
             Err(FrameError::Memory(error)) => Err(error.into()),
             Err(_) => Ok(None),
         };
-        on_workers(EvalWorkers::for_bytes(run.bytes), decode_frames).await
+        on_workers(self.budget.work_pool(), EvalWorkers::for_bytes(run.bytes), decode_frames).await
     }
 
     /// Evaluates tasks from raw samples.

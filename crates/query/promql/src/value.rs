@@ -6,8 +6,9 @@ use std::time::Duration;
 use model::{FloatHistogram, LabelSet, TimestampMs};
 use storage::MemoryReservation;
 
+use crate::annotation::AnnotationLocation;
+use crate::exec::RaisedSteps;
 use crate::explain::QueryExplanation;
-
 use crate::pushdown::PushdownReport;
 
 /// The result of a query.
@@ -31,6 +32,31 @@ pub struct QueryResult {
     pub reused_steps: usize,
     /// The memory that the value takes, held until the last clone of the result is gone.
     pub memory: Arc<MemoryReservation>,
+    /// The steps behind infos about raised counts, of the nodes that have the query's steps.
+    pub(crate) raised: Vec<(AnnotationLocation, RaisedSteps)>,
+}
+
+impl QueryResult {
+    /// Returns a result that needed no evaluation.
+    pub fn from_value(value: QueryValue, memory: MemoryReservation) -> Self {
+        Self {
+            value,
+            warnings: Vec::new(),
+            infos: Vec::new(),
+            stats: QueryStats::default(),
+            step_samples: Vec::new(),
+            explanation: None,
+            pushdown: PushdownReport::default(),
+            reused_steps: 0,
+            memory: Arc::new(memory),
+            raised: Vec::new(),
+        }
+    }
+
+    /// Returns whether a warning or info is about the data at this moment, such as a missing shard, and not about the query.
+    pub fn has_passing_notice(&self) -> bool {
+        self.warnings.iter().chain(&self.infos).any(|text| !text.starts_with("PromQL "))
+    }
 }
 
 /// The cost of a query.
@@ -74,6 +100,15 @@ pub enum QueryValue {
 }
 
 impl QueryValue {
+    /// Returns the size of a copy that outlives the query, which may be the last to hold its labels and histograms.
+    pub fn kept_bytes(&self) -> u64 {
+        match self {
+            Self::Scalar { .. } | Self::String { .. } => self.size_bytes(),
+            Self::Vector(samples) => samples.iter().map(VectorSample::kept_bytes).sum(),
+            Self::Matrix(series) => series.iter().map(MatrixSeries::kept_bytes).sum(),
+        }
+    }
+
     /// Returns the size of the value in bytes, without shared labels and histograms.
     pub fn size_bytes(&self) -> u64 {
         match self {
@@ -110,6 +145,11 @@ pub struct MatrixSeries {
 }
 
 impl VectorSample {
+    fn kept_bytes(&self) -> u64 {
+        let histogram = self.histogram.as_ref().map_or(0, |histogram| histogram.size_bytes());
+        (size_of::<Self>() + self.labels.as_bytes().len() + histogram) as u64
+    }
+
     fn size_bytes(&self) -> u64 {
         let histogram: usize = self.histogram.iter().map(unshared_bytes).sum();
         (size_of::<Self>() + self.labels.unshared_bytes() + histogram) as u64
@@ -117,6 +157,16 @@ impl VectorSample {
 }
 
 impl MatrixSeries {
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        let points = self.points.len() * size_of::<(TimestampMs, f64)>();
+        let histograms: usize = self
+            .histograms
+            .iter()
+            .map(|(_, histogram)| size_of::<TimestampMs>() + histogram.size_bytes())
+            .sum();
+        (size_of::<Self>() + self.labels.as_bytes().len() + points + histograms) as u64
+    }
+
     /// Returns the size of the series in bytes, without shared labels.
     pub(crate) fn size_bytes(&self) -> u64 {
         let points = self.points.capacity() * size_of::<(TimestampMs, f64)>();

@@ -108,7 +108,7 @@ async fn read_samples(response: &mut HttpResponse, answered: &mut RemoteSeries) 
     // The text, and the samples that are made of it.
     held.grow(length)?;
     answered.memory.grow(2 * length)?;
-    let decoded = tokio::task::spawn_blocking(move || decode_for_query(&body, &mut held)).await;
+    let decoded = held.work_pool().run(move || decode_for_query(&body, &mut held)).await;
     answered.series = decoded.map_err(|error| format!("the answer cannot be read: {error}"))??;
     Ok(())
 }

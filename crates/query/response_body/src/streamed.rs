@@ -1,14 +1,14 @@
 //! Answers that are encoded while the client reads them.
 //!
-//! Encoding runs on the blocking threads, which queries and disks need too. A thread never waits for a client.
+//! Encoding runs in the pool for people, which their queries need too. A thread never waits for a client.
 
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt as _};
 use model::ErrorKind;
-use storage::StorageError;
+use storage::{StorageError, WorkPool};
 use tokio::sync::mpsc;
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::task::JoinError;
 
 /// A thread encodes about this much at a time. One such batch waits while the client reads another.
 const BATCH_BYTES: usize = 256 << 10;
@@ -40,8 +40,10 @@ async fn encode<T: Send + 'static>(
     while let Ok(permit) = tokio::time::timeout(READ_TIMEOUT, sender.reserve()).await {
         let Ok(permit) = permit else { return Ok(()) };
         let batch;
-        (batch, parts) =
-            spawn_blocking(move || (next_batch(&mut parts, size_bytes), parts)).await.map_err(failed)?;
+        (batch, parts) = WorkPool::People
+            .run(move || (next_batch(&mut parts, size_bytes), parts))
+            .await
+            .map_err(failed)?;
         match batch? {
             batch if batch.is_empty() => return Ok(()),
             batch => permit.send(batch),

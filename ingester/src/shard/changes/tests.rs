@@ -42,6 +42,12 @@ impl TrackedHead {
         self.log.appended(&self.head, TimestampMs(NOW_MS), &batch, &outcome);
     }
 
+    /// Applies a log entry with one sample.
+    fn apply_entry(&self, index: u64, time_ms: i64) {
+        self.append(&[("up", time_ms)]);
+        self.log.applied(index, &time_ms.to_le_bytes());
+    }
+
     fn now(&self) -> ChangeMark {
         self.log.since(ShardId(1), &ChangesRequest::default()).now.expect("it is always told")
     }
@@ -67,6 +73,35 @@ fn another_memory_knows_nothing() {
     tracked.log.replaced();
     assert_eq!(tracked.since(mark, &["up"]), i64::MIN);
     assert_eq!(tracked.since(tracked.now(), &["up"]), i64::MAX);
+}
+
+#[test]
+fn another_replica_knows_a_mark_by_its_entry() {
+    let [leader, follower] = [(); 2].map(|()| TrackedHead::new());
+    follower.log.caught_up();
+    // Their counts differ from here on.
+    follower.log.replaced();
+    leader.apply_entry(1, 1);
+    let mark = leader.now();
+    assert_eq!(follower.since(mark, &["up"]), i64::MIN, "it lags");
+    follower.apply_entry(1, 1);
+    assert_eq!(follower.since(mark, &["up"]), i64::MAX);
+    follower.apply_entry(2, 7);
+    assert_eq!(follower.since(mark, &["up"]), 7);
+    assert_eq!(follower.since(ChangeMark { entry_hash: 0, ..mark }, &["up"]), i64::MIN, "as from 0.6.0");
+}
+
+#[test]
+fn a_recovered_replica_knows_no_earlier_mark() {
+    let [lost, survivor] = [(); 2].map(|()| TrackedHead::new());
+    let marks = [1, 2].map(|index| {
+        lost.apply_entry(index, index as i64);
+        lost.now()
+    });
+    survivor.apply_entry(1, 1);
+    survivor.log.caught_up();
+    survivor.apply_entry(2, 9);
+    assert_eq!(marks.map(|mark| survivor.since(mark, &["up"])), [i64::MIN; 2]);
 }
 
 #[test]

@@ -26,6 +26,8 @@ impl SilenceLimit {
     /// For a server that sends a heartbeat each second while it works.
     pub(crate) const HEARTBEATS: Self =
         Self { after: Duration::from_secs(2), again_after: Duration::from_millis(1250), hedges_max: 10 };
+    /// For requests for changes, which have no heartbeats but cost so little that they are repeated as readily.
+    pub(crate) const CHANGES: Self = Self::HEARTBEATS;
     /// For lists, which have no heartbeats and seldom take long.
     pub(crate) const LISTS: Self =
         Self { after: Duration::from_secs(4), again_after: Duration::from_secs(4), hedges_max: 2 };

@@ -35,7 +35,7 @@ impl FragmentEvaluator for RemoteQuerier {
         _needed: TimeRange,
         memory: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
-        let wire = EvaluateRequest { scope: Some(self.scope()), fragment };
+        let wire = EvaluateRequest { scope: Some(self.query_scope(&self.clusters)), fragment };
         let call = |mut client: RemoteClient| {
             let wire = wire.clone();
             async move { self.frames(client.evaluate(wire).await.map_err(own_error)?, memory).await }

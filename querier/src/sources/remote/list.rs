@@ -29,7 +29,7 @@ pub(super) async fn unpack_list<M: PackableMessage>(packed: Packed) -> Result<M,
         return Err((ErrorKind::LimitExceeded, text));
     }
     let size = WorkSize::small_if(packed.size.max(packed.zstd.len() as u64) <= INLINE_UNPACK_BYTES_MAX);
-    let list = size.run(move || decode_list::<M>(&packed)).await;
+    let list = size.run_in(storage::WorkPool::People, move || decode_list::<M>(&packed)).await;
     list.map_err(|error| (ErrorKind::Internal, format!("decompression failed: {error}")))?
 }
 

@@ -175,7 +175,7 @@ impl FollowedSource {
         let name = self.config.name.clone();
         // While samples are decoded, both forms are in memory.
         let mut decoded = memory.empty();
-        let merged = tokio::task::spawn_blocking(move || {
+        let merged = memory.work_pool().run(move || {
             let merged = merge(sent, options, &mut decoded);
             merged.map(|series| (series, decoded)).map_err(|error| StorageError {
                 message: format!("thanos {name:?}: {}", error.message),

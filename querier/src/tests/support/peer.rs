@@ -79,6 +79,8 @@ impl PeerChange {
 /// Ingester or gateway of the test.
 #[derive(Default)]
 pub(crate) struct TestPeer {
+    /// How long it takes to say what has changed.
+    pub(crate) changes_delay: Mutex<Option<std::time::Duration>>,
     pub(crate) shards: Mutex<BTreeMap<u32, PeerPart>>,
     pub(crate) blocks: Mutex<BTreeMap<String, PeerPart>>,
     /// Each is asked once, first come first, before the peer answers; `None` lets the call pass.
@@ -306,7 +308,8 @@ impl SeriesSelector for PartsOfRequest {
         if let Some(form) = self.external.form_of(parts.iter().flatten().map(|series| &series.labels))? {
             self.forms.add(request, form)?;
         }
-        let series = merge_series(parts, &self.external, &request.matchers).await?;
+        let series =
+            merge_series(parts, &self.external, &request.matchers, storage::WorkPool::People).await?;
         if series.len() as u64 > self.series_max {
             let text =
                 format!("the query matches {} series in blocks, more than {}", series.len(), self.series_max);
@@ -454,6 +457,10 @@ impl Store for TestPeer {
 
     async fn changes(&self, request: Request<ChangesRequest>) -> Result<Response<ChangesResponse>, Status> {
         let ChangesRequest { scope, since, metrics } = request.into_inner();
+        let delay = *self.changes_delay.lock();
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
+        }
         let served = self.served(scope.as_ref());
         self.parts(scope)?;
         self.received_marks.lock().push(since.iter().map(|mark| mark.shard).collect());
@@ -467,7 +474,8 @@ impl Store for TestPeer {
                 read.map(|change| change.time_ms).min()
             };
             ShardChanges {
-                now: Some(ChangeMark { shard, memory, count: times.len() as u64 }),
+                now: Some(ChangeMark { shard, memory, count: times.len() as u64, entry_hash: 0 }),
+                is_current: false,
                 unchanged_until_ms: known.map_or(i64::MIN, |mark| oldest(mark).unwrap_or(i64::MAX)),
                 late: Vec::new(),
             }

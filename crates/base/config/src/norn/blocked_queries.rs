@@ -15,6 +15,8 @@ section! {
         reason: SpannedText,
         tenant: SpannedText,
         include_rules: bool,
+        dashboard: SpannedText,
+        panel: SpannedText,
     }
 }
 
@@ -24,7 +26,7 @@ const ENTRIES_MAX: usize = 1000;
 /// Queries that are refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BlockedQuery {
-    /// The text of a query, or the source of `regex`.
+    /// The text of a query, or the source of `regex`. With a dashboard it may be empty, for any query.
     pub pattern: String,
     /// Matches the whole text of a query; `None` if `pattern` is that text.
     pub regex: Option<Regexp>,
@@ -34,6 +36,10 @@ pub struct BlockedQuery {
     pub tenant: Option<String>,
     /// Whether the queries of Norn's rules are refused too.
     pub includes_rules: bool,
+    /// Blocks only the queries of the Grafana dashboard with this uid; empty for all.
+    pub dashboard: String,
+    /// Blocks only those of the panel with this id in that dashboard; empty for all.
+    pub panel: String,
 }
 
 impl BlockedQuery {
@@ -64,11 +70,17 @@ pub(super) fn build(
 
 fn entry(raw: BlockedQueryKeys, path: &KeyPath, errors: &mut ConfigErrors) -> Option<BlockedQuery> {
     raw.report(path, errors);
+    let dashboard = text(raw.dashboard).unwrap_or_default();
+    let panel = text(raw.panel).unwrap_or_default();
+    if dashboard.is_empty() && !panel.is_empty() {
+        errors.add(&path.key("dashboard"), "missing: a panel needs the uid of its dashboard");
+    }
     let path = path.key("pattern");
-    let Some(pattern) = text(raw.pattern.clone()) else {
+    let pattern = text(raw.pattern.clone()).unwrap_or_default();
+    if pattern.is_empty() && (dashboard.is_empty() || raw.regex == Some(true)) {
         errors.add(&path, "missing: write a query, or a regular expression with regex: true");
         return None;
-    };
+    }
     let mut regex = None;
     if raw.regex == Some(true) {
         regex = Some(errors.convert(&path, raw.pattern.as_ref(), BlockedQuery::compile)?);
@@ -76,6 +88,8 @@ fn entry(raw: BlockedQueryKeys, path: &KeyPath, errors: &mut ConfigErrors) -> Op
     Some(BlockedQuery {
         pattern,
         regex,
+        dashboard,
+        panel,
         reason: text(raw.reason).unwrap_or_default(),
         tenant: text(raw.tenant),
         includes_rules: raw.include_rules.unwrap_or_default(),

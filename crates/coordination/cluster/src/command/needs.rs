@@ -25,6 +25,8 @@ impl ControlCommand {
             Self::ReportTargets { .. } => ClusterLevel::SCRAPE_ZONES,
             Self::ReportJobs { .. } => ClusterLevel::DISCOVERED_JOBS,
             Self::ReportRates { .. } => ClusterLevel::TENANT_RATES,
+            Self::BlockQuery { block } if !block.dashboard.is_empty() => ClusterLevel::BLOCKED_PANELS,
+            Self::UnblockQuery { dashboard, .. } if !dashboard.is_empty() => ClusterLevel::BLOCKED_PANELS,
             Self::BlockQuery { .. } | Self::UnblockQuery { .. } => ClusterLevel::BLOCKED_QUERIES,
             Self::ChangeRules { .. } => ClusterLevel::UPLOADED_RULES,
             Self::NoteBucket => ClusterLevel::NOTED_BUCKET,

@@ -27,7 +27,9 @@ impl ControlState {
             ReportJobs { node, epoch, jobs } => self.report_jobs(node, epoch, jobs),
             ReportRates { node, epoch, rates } => self.report_rates(node, epoch, rates),
             BlockQuery { block } => self.block_query(block),
-            UnblockQuery { pattern } => Ok(self.unblock_query(&pattern)),
+            UnblockQuery { pattern, dashboard, panel } => {
+                Ok(self.unblock_query([&pattern, &dashboard, &panel]))
+            }
             AcquireLease { lease, node, member_epoch } => self.acquire(lease, node, member_epoch),
             ReleaseLease { fence } => self.release(&fence),
 

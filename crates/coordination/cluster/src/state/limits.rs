@@ -41,7 +41,7 @@ impl ControlState {
             )));
         }
         let blocks = Arc::make_mut(&mut self.query_blocks);
-        match blocks.iter().position(|known| known.pattern == block.pattern) {
+        match blocks.iter().position(|known| known.key() == block.key()) {
             Some(index) => blocks[index] = block,
             None if blocks.len() < QUERY_BLOCKS_MAX => blocks.push(block),
             None => {
@@ -53,8 +53,8 @@ impl ControlState {
         Ok(ControlResponse::Done)
     }
 
-    pub(super) fn unblock_query(&mut self, pattern: &str) -> ControlResponse {
-        Arc::make_mut(&mut self.query_blocks).retain(|block| block.pattern != pattern);
+    pub(super) fn unblock_query(&mut self, key: [&str; 3]) -> ControlResponse {
+        Arc::make_mut(&mut self.query_blocks).retain(|block| block.key() != key);
         ControlResponse::Done
     }
 }

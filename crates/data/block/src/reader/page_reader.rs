@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::{ErrorKind, TimeRange};
 use service::WorkSize;
+use work_pool::WorkPool;
 
 use super::open_block::{Fetch, fetches};
 use super::{INLINE_PAGE_BYTES_MAX, READS_IN_FLIGHT_MAX, RowColumns, RowPart, by_row};
@@ -32,31 +33,41 @@ impl PageReader {
         pages: Vec<(&ColumnPage, Vec<u32>)>,
         range: TimeRange,
     ) -> Result<Vec<(u32, RowColumns)>, BlockError> {
-        let fetches = stream::iter(fetches(pages)).map(|fetch| self.fetch(fetch, range));
+        let fetches = stream::iter(fetches(pages)).map(|fetch| self.fetch(fetch, range, None));
         Ok(by_row(fetches.buffer_unordered(READS_IN_FLIGHT_MAX).try_collect().await?))
     }
 
     /// Reads some pages; once more when one of them is damaged.
-    pub(super) async fn fetch(&self, fetch: Fetch, range: TimeRange) -> Result<Vec<RowPart>, BlockError> {
+    pub(super) async fn fetch(
+        &self,
+        fetch: Fetch,
+        range: TimeRange,
+        pool: Option<WorkPool>,
+    ) -> Result<Vec<RowPart>, BlockError> {
         let fetch = Arc::new(fetch);
-        match self.fetch_once(Arc::clone(&fetch), range).await {
+        match self.fetch_once(Arc::clone(&fetch), range, pool).await {
             Err(error) if error.kind() == ErrorKind::Corrupt => {
                 for (page, _) in &*fetch {
                     self.reader.forget(self.table.key(), page.bytes.clone()).await;
                 }
-                self.fetch_once(fetch, range).await
+                self.fetch_once(fetch, range, pool).await
             }
             read => read,
         }
     }
 
-    async fn fetch_once(&self, fetch: Arc<Fetch>, range: TimeRange) -> Result<Vec<RowPart>, BlockError> {
+    async fn fetch_once(
+        &self,
+        fetch: Arc<Fetch>,
+        range: TimeRange,
+        pool: Option<WorkPool>,
+    ) -> Result<Vec<RowPart>, BlockError> {
         let table = Arc::clone(&self.table);
         let key = self.table.key();
         let ranges: Vec<Range<u64>> = fetch.iter().map(|(page, _)| page.bytes.clone()).collect();
         let parts = self.reader.read_parts(key, &ranges).await?;
         let is_small = parts.iter().map(|part| part.len() as u64).sum::<u64>() <= INLINE_PAGE_BYTES_MAX;
-        blocking::run(WorkSize::small_if(is_small), key, move || {
+        blocking::run(WorkSize::small_if(is_small), pool, key, move || {
             let mut rows = Vec::with_capacity(fetch.iter().map(|(_, wanted)| wanted.len()).sum());
             for ((page, wanted), bytes) in fetch.iter().zip(parts) {
                 read_page(&table, page, wanted, bytes, &range, &mut rows)?;

@@ -39,7 +39,7 @@ impl BlockReader {
         let rows: roaring::RoaringBitmap = rows.iter().copied().collect();
         let mut parts = Vec::new();
         for fetch in fetches(self.block.pages.pages_of(&rows, ColumnContent::for_resolution(0), &range)) {
-            parts.push(self.pages.fetch(fetch, range).await?);
+            parts.push(self.pages.fetch(fetch, range, None).await?);
         }
         let block = Arc::clone(&self.block);
         on_blocking_thread(&self.block.meta.chunks_object.key, move || {

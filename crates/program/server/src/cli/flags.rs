@@ -162,9 +162,12 @@ pub(crate) struct QueryFlags {
     /// Size of the cache that spares repeated queries most samples of windows of four hours or more; 0 disables it
     #[arg(long = "query.summary-cache-size", value_name = "SIZE", value_parser = size_bytes, default_value = "64MB")]
     pub(crate) summary_cache_bytes_max: u64,
-    /// Maximum number of concurrent queries; rules, and queries that read blocks or remote clusters, are counted separately
+    /// Maximum number of concurrent queries; rules, large queries, and queries that read blocks or remote clusters, are counted separately
     #[arg(long = "query.max-concurrency", value_name = "COUNT", default_value_t = 20)]
     pub(crate) concurrency_max: usize,
+    /// How many large queries of people run at once [default: the number of cores]
+    #[arg(long = "query.max-large-concurrency", value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) large_concurrency_max: Option<u64>,
     /// Maximum number of queued queries; each waits up to its timeout
     #[arg(long = "query.max-queued", value_name = "COUNT", default_value_t = 512)]
     pub(crate) queued_max: usize,
@@ -234,6 +237,7 @@ impl QueryFlags {
         let sizes = [
             ("query.max-memory-bytes", self.memory_bytes_max),
             ("query.max-total-memory-bytes", self.memory_bytes_total_max),
+            ("query.max-large-concurrency", self.large_concurrency_max),
             ("query.slice-size", self.slice_bytes),
             ("query.result-cache-min-samples", self.result_cache_samples_min),
         ];

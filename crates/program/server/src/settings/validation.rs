@@ -110,6 +110,7 @@ fn find_why_nothing_matches(block: &BlockedQuery, config: &Config) -> Option<&'s
     let is_page = matches!(block.pattern.trim(), "/api/v1/status/tsdb" | "/api/v1/status/usage");
     if block.regex.is_none()
         && !is_page
+        && !block.pattern.is_empty()
         && promql::parse_with(&block.pattern, ParserOptions::everything()).is_err()
     {
         return Some("its pattern is not a query; add regex: true if it is a regular expression");

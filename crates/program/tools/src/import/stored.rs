@@ -243,6 +243,7 @@ fn head_request(
             of: Some(Of::Shard(scope)),
             for_rule: false,
             for_grafana_rule: false,
+            small_series_max: 0,
         }),
         matchers: matchers_to_wire(matchers),
         start_ms: range.start.0,

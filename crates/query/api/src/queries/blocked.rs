@@ -8,7 +8,7 @@ use model::Matcher;
 use parking_lot::Mutex;
 
 use super::Queries;
-use crate::{ApiError, QueryRequest, Steps};
+use crate::{ApiError, QueryOrigin, QueryRequest, Steps};
 
 /// The blocks in force in one process.
 #[derive(Debug, Default)]
@@ -34,10 +34,18 @@ impl BlockList {
     }
 
     /// Refuses a query that is blocked.
-    pub(super) fn check(&self, text: &str, caller: &Caller, is_rule: bool) -> Result<(), ApiError> {
+    pub(super) fn check(
+        &self,
+        text: &str,
+        caller: &Caller,
+        origin: &QueryOrigin,
+        is_rule: bool,
+    ) -> Result<(), ApiError> {
         for (source, blocks) in self.by_source() {
             let mut in_force = blocks.iter().filter(|block| block.includes_rules || !is_rule);
-            if let Some(block) = in_force.find(|block| is_blocked_by(block, text, caller)) {
+            if let Some(block) =
+                in_force.find(|block| covers_origin(block, origin) && is_blocked_by(block, text, caller))
+            {
                 let setting =
                     if source == "api" { "/api/v1/admin/blocked_queries" } else { "norn.blocked_queries" };
                 let reason = if block.reason.is_empty() { "no reason was given" } else { &block.reason };
@@ -52,9 +60,9 @@ impl Queries {
     /// Refuses a read without PromQL, such as a list of series, if the text of its selector is blocked. The refusal is counted,
     /// logged and listed like that of a query.
     pub(crate) fn check_not_blocked(&self, selector: &str, caller: &Caller) -> Result<(), ApiError> {
-        self.blocks.check(selector, caller, false).inspect_err(|refusal| {
+        self.blocks.check(selector, caller, &QueryOrigin::default(), false).inspect_err(|refusal| {
             let request = QueryRequest { text: selector, steps: Steps::instant(self.now_ms()) };
-            let mut tracked = self.track(caller, request, self.engine().control(None));
+            let mut tracked = self.track(caller, &Arc::default(), request, self.engine().control(None));
             tracked.report.is_blocked = true;
             tracked.report.error = Some(refusal.to_string());
         })
@@ -70,13 +78,18 @@ impl Queries {
     }
 }
 
+fn covers_origin(block: &BlockedQuery, origin: &QueryOrigin) -> bool {
+    (block.dashboard.is_empty() || block.dashboard == origin.dashboard)
+        && (block.panel.is_empty() || block.panel == origin.panel)
+}
+
 fn is_blocked_by(block: &BlockedQuery, text: &str, caller: &Caller) -> bool {
     if block.tenant.as_deref().is_some_and(|tenant| !caller.tenants().iter().any(|own| **own == *tenant)) {
         return false;
     }
     match &block.regex {
         Some(regex) => regex.is_match(text.trim()),
-        None => without_layout(&block.pattern).eq(without_layout(text)),
+        None => block.pattern.is_empty() || without_layout(&block.pattern).eq(without_layout(text)),
     }
 }
 

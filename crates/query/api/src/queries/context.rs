@@ -2,8 +2,8 @@
 //!
 //! A query is a loop of attempts:
 //! 1. [`QueryContext::admit`] waits for a permit of the query's gate.
-//! 2. The attempt reads from a new view. Only the view learns whether it needs a gateway or another system, so it keeps the
-//!    [`QueryAdmission`] and asks that before such a read.
+//! 2. The attempt reads from a new view. Only the view learns whether it needs a gateway or another system, and whether it is
+//!    large. So it keeps the [`QueryAdmission`] and asks that before such a read.
 //! 3. [`QueryContext::must_retry`] discards the attempt if that read was refused, or if the view became too old.
 //!
 //! Dropping the context frees the permit, even while a view lives on.
@@ -18,15 +18,17 @@ use tokio::time::Instant;
 
 use super::fair_semaphore::QueueOptions;
 use super::gate::{GateLane, LanePermit, QueryGate, RemoteSource};
-use crate::{ApiError, ReadScope};
+use crate::{ApiError, AskedQuery, ReadScope};
 
 /// How many views a query tries under one permit, when each becomes too old while it is read.
 const VIEWS_MAX: usize = 3;
+/// A query is large if one request to a leader matches more series. So many take a leader a few milliseconds.
+const SMALL_SERIES_MAX: u64 = 2000;
 
 /// The caller, deadline and admission of one query.
 pub struct QueryContext {
     scope: ReadScope,
-    timeout: Duration,
+    pub(super) timeout: Duration,
     deadline: Instant,
     permit: Arc<QueryPermit>,
     /// How many views became too old under the current permit.
@@ -40,6 +42,8 @@ pub struct QueryAdmission(Option<Arc<QueryPermit>>);
 struct QueryPermit {
     gate: Arc<QueryGate>,
     options: QueueOptions,
+    /// `None` for a read that is no PromQL query.
+    query: Option<AskedQuery>,
     state: Mutex<PermitState>,
 }
 
@@ -53,9 +57,16 @@ struct PermitState {
 
 impl QueryContext {
     /// Creates the context of a query that arrived at `began`. It has no permit yet.
-    pub(super) fn new(gate: &Arc<QueryGate>, scope: ReadScope, began: Instant, timeout: Duration) -> Self {
+    pub(super) fn new(
+        gate: &Arc<QueryGate>,
+        scope: ReadScope,
+        query: Option<AskedQuery>,
+        began: Instant,
+        timeout: Duration,
+    ) -> Self {
         let options = gate.options(&scope.caller);
-        let permit = Arc::new(QueryPermit { gate: Arc::clone(gate), options, state: Mutex::default() });
+        let permit =
+            Arc::new(QueryPermit { gate: Arc::clone(gate), options, query, state: Mutex::default() });
         Self { scope, timeout, deadline: began + timeout, permit, outdated_views: 0 }
     }
 
@@ -80,7 +91,7 @@ impl QueryContext {
     /// Waits for a permit until the deadline, unless the query holds one. Cancel-safe.
     pub(super) async fn admit(&self) -> Result<(), ApiError> {
         if !self.is_admitted() {
-            let QueryPermit { gate, options, state } = &*self.permit;
+            let QueryPermit { gate, options, state, .. } = &*self.permit;
             let lane = state.lock().lane.clone();
             let held = Some(gate.enter(&lane, options, self.deadline, self.timeout).await?);
             *state.lock() = PermitState { lane, held };
@@ -118,17 +129,46 @@ impl QueryAdmission {
         self.0.as_ref().map_or(ReaderClass::Dashboard, |permit| permit.gate.reader)
     }
 
+    /// Returns the query, unless the read is for something else.
+    pub fn query(&self) -> Option<&AskedQuery> {
+        self.0.as_ref()?.query.as_ref()
+    }
+
+    /// Returns how many series a request to a leader may match; `None` if the query may be large.
+    pub fn small_series_max(&self) -> Option<u64> {
+        let state = self.0.as_ref()?.state.lock();
+        let is_admitted_as_large = state.lane.is_large && state.held.is_some();
+        (self.query()?.may_queue && !is_admitted_as_large).then_some(SMALL_SERIES_MAX)
+    }
+
+    /// Moves the query to the lane of large ones. Call it when a leader has refused a request as large.
+    ///
+    /// # Errors
+    /// As [`Self::before_remote_read`].
+    pub fn before_large_read(&self) -> Result<(), StorageError> {
+        if self.try_move(|lane| !std::mem::replace(&mut lane.is_large, true)) {
+            return Ok(());
+        }
+        // The engine would answer an exceeded limit with shorter slices.
+        Err(StorageError::new(ErrorKind::Cancelled, "too many large queries run"))
+    }
+
+    /// Moves the query if `change` has changed its lane. Returns whether it still has a permit.
+    fn try_move(&self, change: impl FnOnce(&mut GateLane) -> bool) -> bool {
+        let Some(permit) = &self.0 else { return true };
+        let PermitState { lane, held } = &mut *permit.state.lock();
+        if change(lane) {
+            *held = held.take().and_then(|held| permit.gate.try_move(held, lane, &permit.options));
+        }
+        held.is_some()
+    }
+
     /// Moves the query to the lane of those that need this source too. Call it before waiting for the source.
     ///
     /// # Errors
     /// When that lane is full. The query then has no permit: its attempt is discarded, and it queues in that lane.
     pub fn before_remote_read(&self, source: RemoteSource<'_>) -> Result<(), StorageError> {
-        let Some(permit) = &self.0 else { return Ok(()) };
-        let PermitState { lane, held } = &mut *permit.state.lock();
-        if lane.add(source) {
-            *held = held.take().and_then(|held| permit.gate.try_move(held, lane, &permit.options));
-        }
-        if held.is_some() {
+        if self.try_move(|lane| lane.add(source)) {
             return Ok(());
         }
         Err(StorageError::new(ErrorKind::LimitExceeded, "too many concurrent queries read remote data"))
@@ -149,7 +189,7 @@ mod tests {
 
     fn admitted(gate: &Arc<QueryGate>) -> QueryContext {
         let scope = ReadScope::new(&Caller::UNRESTRICTED, Completeness::Strict);
-        let context = QueryContext::new(gate, scope, Instant::now(), Duration::from_secs(60));
+        let context = QueryContext::new(gate, scope, None, Instant::now(), Duration::from_secs(60));
         context.admit().now_or_never().expect("the local lane is free").expect("it is admitted");
         context
     }
@@ -189,6 +229,24 @@ mod tests {
         assert!(!reading(&gate, &["eu", "slow"]).is_admitted());
         assert!(reading(&gate, &["eu"]).is_admitted());
         assert!(reading(&gate, &["eu", "us"]).is_admitted());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_queries_take_turns_and_leave_the_permits_of_small_ones_free() {
+        let limits = QueryLimits { concurrency_max: 2, large_concurrency_max: 1, ..QueryLimits::default() };
+        let gate = QueryGate::new(&limits, ReaderClass::Dashboard);
+        let [long, second, third] = [true, false, false].map(|has_turn| {
+            let context = admitted(&gate);
+            assert_eq!(context.admission().before_large_read().is_ok(), has_turn);
+            context
+        });
+        drop([admitted(&gate), admitted(&gate)]);
+        let began = Instant::now();
+        second.admit().await.expect("the first one's turn ends");
+        assert_eq!((began.elapsed().as_secs(), long.is_admitted()), (10, true));
+        assert!(third.admit().now_or_never().is_none());
+        drop(second);
+        third.admit().now_or_never().expect("the second has ended").expect("it is admitted");
     }
 
     #[tokio::test]

@@ -3,6 +3,9 @@
 //! Every query begins in the local lane. Before it waits for gateways, another cluster or another system, it moves to the lane of
 //! the queries that need exactly the same sources. If that lane is full, the attempt is discarded and the query queues there. So a
 //! source that hangs fills only lanes of queries that need it. The sources of a query only grow, so it cannot be moved for ever.
+//!
+//! A query that a leader finds large moves in the same way, to the lane of large queries with its sources. Only a few of those have
+//! their *turn* at once, so that some finish soon instead of all late.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -21,6 +24,8 @@ use crate::sources::QueryLimits;
 
 /// All remote lanes together run as many queries as this many full ones. Each query may hold data while it waits.
 const FULL_LANES_MAX: usize = 4;
+/// A large query that has run for this long lets the next one begin beside it, so that a few of minutes do not stop all others.
+const LARGE_TURN: Duration = Duration::from_secs(10);
 
 /// What a query may wait for, besides the cluster's ingesters.
 #[derive(Clone, Copy, Debug, Hash)]
@@ -37,30 +42,57 @@ pub enum RemoteSource<'a> {
     RemoteRead(&'a str),
 }
 
-/// The hashes of the remote sources of a lane's queries; none for the local lane.
+/// What the queries of a lane have in common.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct GateLane(BTreeSet<u64>);
+pub(super) struct GateLane {
+    /// The hashes of their remote sources; none in a local lane.
+    sources: BTreeSet<u64>,
+    pub(super) is_large: bool,
+}
 
 impl GateLane {
     /// Adds a source; returns whether it is new.
     pub(super) fn add(&mut self, source: RemoteSource<'_>) -> bool {
         let mut hasher = DefaultHasher::new();
         source.hash(&mut hasher);
-        self.0.insert(hasher.finish())
+        self.sources.insert(hasher.finish())
     }
 }
 
 /// The right to run in a lane; free again when dropped.
 pub(super) struct LanePermit {
-    _lane: Permit,
+    _lane: Arc<LaneSemaphores>,
+    _running: Permit,
+    _turn: Option<Arc<Mutex<Option<Permit>>>>,
     /// The share of the limit of all remote lanes; `None` in the local lane.
     remote: Option<Permit>,
+}
+
+impl LanePermit {
+    fn new(lane: Arc<LaneSemaphores>, running: Permit, turn: Option<Permit>, remote: Option<Permit>) -> Self {
+        let turn = turn.map(|turn| Arc::new(Mutex::new(Some(turn))));
+        if let Some(turn) = turn.as_ref().map(Arc::downgrade) {
+            tokio::spawn(async move {
+                tokio::time::sleep(LARGE_TURN).await;
+                if let Some(turn) = turn.upgrade() {
+                    *turn.lock() = None;
+                }
+            });
+        }
+        Self { _lane: lane, _running: running, _turn: turn, remote }
+    }
+}
+
+struct LaneSemaphores {
+    running: Arc<FairSemaphore>,
+    /// Only those with a permit to run wait here, and only in a lane of large queries.
+    turns: Arc<FairSemaphore>,
 }
 
 /// The permits for one kind of queries.
 pub(super) struct QueryGate {
     /// A lane exists while a query runs or waits in it.
-    lanes: Mutex<HashMap<GateLane, Weak<FairSemaphore>>>,
+    lanes: Mutex<HashMap<GateLane, Weak<LaneSemaphores>>>,
     /// Limits all remote lanes together, and each tenant over all of them.
     remote: Arc<FairSemaphore>,
     limits: QueryLimits,
@@ -74,13 +106,16 @@ impl QueryGate {
         Arc::new(Self { lanes: Mutex::default(), remote, limits: limits.clone(), reader })
     }
 
-    fn semaphore(&self, lane: &GateLane) -> Arc<FairSemaphore> {
+    fn semaphores(&self, lane: &GateLane) -> Arc<LaneSemaphores> {
         let mut lanes = self.lanes.lock();
         if let Some(semaphore) = lanes.get(lane).and_then(Weak::upgrade) {
             return semaphore;
         }
         lanes.retain(|_, semaphore| semaphore.strong_count() > 0);
-        let semaphore = FairSemaphore::new(self.limits.concurrency_max, self.limits.queued_max);
+        let semaphore = Arc::new(LaneSemaphores {
+            running: FairSemaphore::new(self.limits.concurrency_max, self.limits.queued_max),
+            turns: FairSemaphore::new(self.limits.large_concurrency_max, usize::MAX),
+        });
         lanes.insert(lane.clone(), Arc::downgrade(&semaphore));
         semaphore
     }
@@ -95,26 +130,34 @@ impl QueryGate {
     ) -> Result<LanePermit, ApiError> {
         let take = async {
             // The lane comes first, so that those who queue for a slow source use nothing of the shared limit.
-            let in_lane = self.semaphore(lane).take(options).await?;
-            let remote = if lane.0.is_empty() { None } else { Some(self.remote.take(options).await?) };
-            Ok(LanePermit { _lane: in_lane, remote })
+            let semaphores = self.semaphores(lane);
+            let running = semaphores.running.take(options).await?;
+            let admitted = QueueOptions { waiting_max: usize::MAX, ..options.clone() };
+            let turn = if lane.is_large { Some(semaphores.turns.take(&admitted).await?) } else { None };
+            let remote = if lane.sources.is_empty() { None } else { Some(self.remote.take(options).await?) };
+            Ok(LanePermit::new(semaphores, running, turn, remote))
         };
         match tokio::time::timeout_at(deadline, take).await {
             Ok(taken) => taken.map_err(|cause| self.full(options, cause)),
-            Err(_) => Err(self.timed_out(options, timeout)),
+            Err(_) => Err(self.timed_out(lane, options, timeout)),
         }
     }
 
-    /// Exchanges a permit for one in a remote lane, if one is free.
+    /// Exchanges a permit for one in another lane, if one is free.
     pub(super) fn try_move(
         &self,
         held: LanePermit,
         lane: &GateLane,
         options: &QueueOptions,
     ) -> Option<LanePermit> {
-        let in_lane = self.semaphore(lane).try_take(options)?;
-        let remote = held.remote.or_else(|| self.remote.try_take(options))?;
-        Some(LanePermit { _lane: in_lane, remote: Some(remote) })
+        let semaphores = self.semaphores(lane);
+        let running = semaphores.running.try_take(options)?;
+        let turn = if lane.is_large { Some(semaphores.turns.try_take(options)?) } else { None };
+        let mut remote = held.remote;
+        if remote.is_none() && !lane.sources.is_empty() {
+            remote = Some(self.remote.try_take(options)?);
+        }
+        Some(LanePermit::new(semaphores, running, turn, remote))
     }
 
     /// Returns the queue in which a caller waits.
@@ -144,13 +187,17 @@ impl QueryGate {
         ApiError::TenantLimit { limit: TenantLimit::QueuedQueries, message }
     }
 
-    fn timed_out(&self, options: &QueueOptions, timeout: Duration) -> ApiError {
+    fn timed_out(&self, lane: &GateLane, options: &QueueOptions, timeout: Duration) -> ApiError {
         let timeout = format_duration_ms(timeout.as_millis() as u64);
-        let concurrency_max = self.limits.concurrency_max;
-        let Some(tenant) = &options.name else { return ApiError::QueueTimeout { timeout, concurrency_max } };
+        let limit = if lane.is_large {
+            format!("--query.max-large-concurrency={}", self.limits.large_concurrency_max)
+        } else {
+            format!("--query.max-concurrency={}", self.limits.concurrency_max)
+        };
+        let Some(tenant) = &options.name else { return ApiError::QueueTimeout { timeout, limit } };
         let message = format!(
             "query timed out in query queue after {timeout}: tenant {tenant:?} runs at most {} at once, its limit running_queries \
-             in norn.access_file, of --query.max-concurrency={concurrency_max}",
+             in norn.access_file, of {limit}",
             options.running_max
         );
         ApiError::TenantLimit { limit: TenantLimit::RunningQueries, message }

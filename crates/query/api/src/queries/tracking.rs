@@ -10,9 +10,9 @@ use promql::QueryControl;
 use tokio::time::Instant;
 
 use super::Queries;
-use crate::costs::{EndedQuery, QueryCost};
-use crate::origin::RequestOrigin;
-use crate::sources::{QueryReport, QueryRequest};
+use crate::costs::{CostGrouping, EndedQuery, QueryCost};
+use crate::origin::{QueryOrigin, RequestOrigin};
+use crate::sources::{QueryReport, QueryRequest, Steps};
 
 /// How much of a query's text is kept while it runs, and after.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -24,6 +24,10 @@ pub struct ActiveQuery {
     pub id: u64,
     /// Its text, cut when it is long.
     pub text: Arc<str>,
+    /// The evaluation times.
+    pub steps: Steps,
+    /// Who sent it.
+    pub origin: Arc<QueryOrigin>,
     /// When it arrived, ms since the epoch.
     pub started_ms: TimestampMs,
     /// How long ago that was.
@@ -40,6 +44,8 @@ struct RunningQuery {
     /// What it can read.
     scope: TenantScope,
     text: Arc<str>,
+    steps: Steps,
+    origin: Arc<QueryOrigin>,
     started_ms: TimestampMs,
     began: Instant,
     is_waiting: bool,
@@ -62,6 +68,16 @@ pub(super) struct TrackedQuery<'a> {
     pub(super) report: QueryReport,
 }
 
+impl TrackedQuery<'_> {
+    /// Records a success, and returns the report so far.
+    pub(super) fn succeed(&mut self, samples_read: u64) -> QueryReport {
+        self.report.succeeded = true;
+        self.report.samples_read = samples_read;
+        let evaluated = self.began.elapsed().saturating_sub(self.report.queued);
+        QueryReport { evaluated, ..self.report.clone() }
+    }
+}
+
 impl Drop for TrackedQuery<'_> {
     fn drop(&mut self) {
         let entry = self.queries.active.lock().by_id.remove(&self.id).expect("it is there until now");
@@ -69,7 +85,6 @@ impl Drop for TrackedQuery<'_> {
             self.report.queued = self.began.elapsed();
         }
         self.report.evaluated = self.began.elapsed().saturating_sub(self.report.queued);
-        self.report.text = Arc::clone(&entry.text);
         self.queries.ports.observer.finished(&self.report);
         // The samples that remote evaluators read are known only at the end.
         let samples_read = self.report.samples_read.max(entry.control.samples_read());
@@ -77,6 +92,8 @@ impl Drop for TrackedQuery<'_> {
         self.queries.ended.lock().push(EndedQuery {
             scope: entry.scope,
             text: entry.text,
+            steps: entry.steps,
+            origin: entry.origin,
             ended_ms: self.queries.now_ms(),
             queued: self.report.queued,
             evaluated: self.report.evaluated,
@@ -96,6 +113,8 @@ impl Queries {
                 visible.push(ActiveQuery {
                     id: *id,
                     text: Arc::clone(&entry.text),
+                    steps: entry.steps,
+                    origin: Arc::clone(&entry.origin),
                     started_ms: entry.started_ms,
                     age: entry.began.elapsed(),
                     is_waiting: entry.is_waiting,
@@ -107,9 +126,9 @@ impl Queries {
         visible
     }
 
-    /// Returns the cost of recent queries within the caller's scope by query text, most expensive first.
-    pub fn costs(&self, caller: &Caller) -> Vec<QueryCost> {
-        self.ended.lock().costs(caller.readable())
+    /// Returns the cost of recent queries within the caller's scope, most expensive first.
+    pub(crate) fn costs(&self, caller: &Caller, grouping: CostGrouping) -> Vec<QueryCost> {
+        self.ended.lock().costs(caller.readable(), grouping)
     }
 
     /// Stops a query; `false` when there is none by that id within the caller's scope.
@@ -125,15 +144,18 @@ impl Queries {
     pub(super) fn track(
         &self,
         caller: &Caller,
+        origin: &Arc<QueryOrigin>,
         request: QueryRequest<'_>,
         control: QueryControl,
     ) -> TrackedQuery<'_> {
         self.ports.observer.started();
         let began = Instant::now();
-        let text = request.text[..request.text.floor_char_boundary(TEXT_BYTES_MAX)].into();
+        let text: Arc<str> = request.text[..request.text.floor_char_boundary(TEXT_BYTES_MAX)].into();
         let entry = RunningQuery {
             scope: caller.readable().clone(),
-            text,
+            text: Arc::clone(&text),
+            steps: request.steps,
+            origin: Arc::clone(origin),
             started_ms: self.now_ms(),
             began,
             is_waiting: true,
@@ -144,7 +166,9 @@ impl Queries {
         let id = active.last_id;
         active.by_id.insert(id, entry);
         let report = QueryReport {
+            text,
             steps: Some(request.steps),
+            sender: Arc::clone(origin),
             origin: RequestOrigin::current(),
             caller: caller.name().map(str::to_owned),
             tenant: caller.tenant().cloned(),

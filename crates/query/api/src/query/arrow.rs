@@ -11,7 +11,7 @@ use response_body::{BodyParts, compress_parts, stream_parts};
 use sample_table::{
     ARROW_MEDIA_TYPE, BATCH_BYTES, TableError, TableFormat, TableLayout, TableMetadata, TableRow, TableWriter,
 };
-use storage::StorageError;
+use storage::{StorageError, WorkPool};
 
 use super::result::result_type;
 use crate::ApiError;
@@ -57,7 +57,7 @@ impl ResultTable {
     ) -> Result<Response, ApiError> {
         self.extras.push(("warnings", serde_json::Value::from(warnings).to_string()));
         self.extras.push(("infos", serde_json::Value::from(infos).to_string()));
-        let begun = tokio::task::spawn_blocking(move || self.into_parts()).await;
+        let begun = WorkPool::People.run(move || self.into_parts()).await;
         let mut parts = begun
             .map_err(|error| ApiError::Internal(format!("the result could not be written: {error}")))??;
         let mut headers = header::HeaderMap::new();

@@ -112,6 +112,14 @@ fn uses_cache(params: &Params) -> bool {
     is_stored && parse_bool(params.get("nocache")) != Some(true)
 }
 
+/// Reads `max_age` (specific to Norn): how long ago an equal instant query may have got the answer. Zero without it.
+pub(super) fn age_max(params: &Params) -> Result<Duration, ApiError> {
+    let nanos = u64::try_from(params.duration_ns("max_age")?.unwrap_or(0));
+    nanos
+        .map(Duration::from_nanos)
+        .map_err(|_| ApiError::parameter("max_age", "max_age must not be negative"))
+}
+
 /// Reads `pushdown` (specific to Norn): whether parts of the query may be evaluated where the samples are.
 fn pushdown(params: &Params) -> Option<bool> {
     match params.get("pushdown") {

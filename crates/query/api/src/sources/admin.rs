@@ -58,9 +58,9 @@ pub trait Admin: Send + Sync {
     /// Kind `LimitExceeded` when there are too many blocks; `Unavailable` when the cluster does not answer, or its level is too low.
     async fn block_query(&self, block: BlockedQuery) -> Result<(), StorageError>;
 
-    /// Removes a block that [`Admin::block_query`] added.
+    /// Removes a block that [`Admin::block_query`] added. `key` is its pattern, dashboard and panel.
     ///
     /// # Errors
-    /// Kind `NotFound` when none has that pattern; `Unavailable` when the cluster does not answer.
-    async fn unblock_query(&self, pattern: &str) -> Result<(), StorageError>;
+    /// Kind `NotFound` when none has that key; `Unavailable` when the cluster does not answer.
+    async fn unblock_query(&self, key: [&str; 3]) -> Result<(), StorageError>;
 }

@@ -7,11 +7,11 @@ use access::Caller;
 use model::{LabelSet, TimestampMs};
 use storage::{Queryable, ShardRead};
 
-use crate::origin::RequestOrigin;
+use crate::origin::{QueryOrigin, RequestOrigin};
 use crate::queries::QueryContext;
 
 /// Whether a result may omit sources that do not answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Completeness {
     /// All acknowledged samples; a source that does not answer causes an error that names it.
     Exact,
@@ -39,10 +39,12 @@ pub struct ReadScope {
     pub is_from_alert: bool,
     /// Whether the metrics that it selects count as read.
     pub counts_usage: bool,
+    /// The panel or rule group that the query is for.
+    pub origin: Arc<QueryOrigin>,
 }
 
 /// A query that reads one cluster, and matches series as that cluster's rules do.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AsCluster {
     /// One of the cluster's names.
     pub name: String,
@@ -61,6 +63,7 @@ impl ReadScope {
             is_own: false,
             is_from_alert: false,
             counts_usage: true,
+            origin: Arc::default(),
         }
     }
 
@@ -97,6 +100,8 @@ pub trait ViewSource: Send + Sync {
 pub struct QueryLimits {
     /// How many queries run at once in each lane of a gate; more wait, up to their timeout.
     pub concurrency_max: usize,
+    /// How many of them may be large queries of people.
+    pub large_concurrency_max: usize,
     /// How many queries may wait for a permit in each lane.
     pub queued_max: usize,
     /// Maximum number of steps of a range query.
@@ -108,16 +113,25 @@ pub struct QueryLimits {
 impl Default for QueryLimits {
     /// Prometheus's defaults: 20 at once, and 11,000 points; as many may wait as Prometheus accepts connections.
     fn default() -> Self {
-        Self { concurrency_max: 20, queued_max: 512, points_max: 11_000, allows_partial: false }
+        Self {
+            concurrency_max: 20,
+            large_concurrency_max: storage::WorkPool::width(),
+            queued_max: 512,
+            points_max: 11_000,
+            allows_partial: false,
+        }
     }
 }
 
 /// When a query is evaluated, in ms; an instant query at its start alone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Steps {
     /// The first step.
+    #[serde(rename = "start", serialize_with = "crate::as_json::rfc3339")]
     pub start_ms: TimestampMs,
     /// The last possible one.
+    #[serde(rename = "end", serialize_with = "crate::as_json::rfc3339")]
     pub end_ms: TimestampMs,
     /// Their distance, 0 for an instant query.
     pub step_ms: i64,
@@ -163,6 +177,10 @@ pub struct QueryReport {
     pub reads: Vec<ShardRead>,
     /// The request's origin, when it came over HTTP.
     pub origin: Option<Arc<RequestOrigin>>,
+    /// The panel or rule group that it was for.
+    pub sender: Arc<QueryOrigin>,
+    /// Whether it got the answer of an equal query.
+    pub is_shared: bool,
     /// The caller's name, where there is an access file.
     pub caller: Option<String>,
     /// The tenant that it counts for.

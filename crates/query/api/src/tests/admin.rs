@@ -53,7 +53,7 @@ impl Admin for Notes {
         self.note(format!("block {}", block.pattern))
     }
 
-    async fn unblock_query(&self, pattern: &str) -> Result<(), StorageError> {
+    async fn unblock_query(&self, [pattern, ..]: [&str; 3]) -> Result<(), StorageError> {
         self.note(format!("unblock {pattern}"))
     }
 }

@@ -14,8 +14,8 @@ use model::{
 };
 use parking_lot::RwLock;
 use storage::{
-    LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable, SampleSource, Samples, SelectRequest,
-    SeriesSet, StorageError,
+    DataChanges, DataMark, LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable, SampleSource,
+    Samples, SelectRequest, SeriesSet, StorageError,
 };
 use tower::ServiceExt;
 
@@ -70,6 +70,16 @@ pub(crate) struct Memory {
     pub(crate) hangs: bool,
     /// The error kind of every read, if reads fail.
     pub(crate) error: Option<ErrorKind>,
+    pub(crate) slow: Option<Arc<SlowReads>>,
+}
+
+/// Makes each select take three seconds, and lets a test change the data meanwhile.
+#[derive(Default)]
+pub(crate) struct SlowReads {
+    pub(crate) selects: AtomicUsize,
+    /// How many of the first series of each select are deleted.
+    pub(crate) deleted: AtomicUsize,
+    pub(crate) warnings: RwLock<Vec<String>>,
 }
 
 impl Memory {
@@ -127,7 +137,20 @@ impl Queryable for Memory {
         self.check()?;
         let selectors = [request.matchers.clone()];
         let series = self.matching(&selectors, request.range).into_iter().cloned().collect();
-        Ok(SeriesSet { series, ..SeriesSet::default() })
+        let mut set = SeriesSet { series, ..SeriesSet::default() };
+        if let Some(slow) = &self.slow {
+            slow.selects.fetch_add(1, Ordering::SeqCst);
+            set.series.drain(..slow.deleted.load(Ordering::SeqCst));
+            set.warnings = slow.warnings.read().clone();
+            tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        }
+        Ok(set)
+    }
+
+    async fn changes(&self, since: &DataMark, _: &[SelectRequest]) -> Option<DataChanges> {
+        let era = self.slow.as_ref()?.deleted.load(Ordering::SeqCst) as u64;
+        let unchanged_until_ms = if since.era == era { TimestampMs::MAX } else { TimestampMs::MIN };
+        Some(DataChanges { now: DataMark { era, ..DataMark::default() }, unchanged_until_ms })
     }
 
     async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
@@ -491,6 +514,7 @@ pub(crate) fn routes_of(queries: Arc<Queries>, admin: Option<Arc<dyn Admin>>) ->
     crate::query_routes(QueryApi {
         usage: None,
         admin,
+        has_state: true,
         queries,
         targets: Arc::new(TwoTargets),
         rules: Arc::new(ThreeRules),

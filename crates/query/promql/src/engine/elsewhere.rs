@@ -63,6 +63,7 @@ impl QueryRun<'_> {
             pushdown,
             reused_steps: 0,
             memory,
+            raised: Vec::new(),
         }))
     }
 }

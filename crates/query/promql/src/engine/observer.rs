@@ -6,6 +6,7 @@ use std::sync::Arc;
 use model::Matcher;
 
 use super::Engine;
+use crate::control::QueryControl;
 use crate::plan::QueryPlan;
 
 type Observe = dyn Fn(&[Matcher]) + Send + Sync;
@@ -24,6 +25,17 @@ impl Engine {
     /// Returns this engine with an observer of all that it evaluates.
     pub fn observed(self, observer: Option<SelectObserver>) -> Self {
         Self { observer, ..self }
+    }
+
+    /// Returns this engine with a handle that counts the samples of the fragments that it evaluates.
+    pub fn counting_in(self, control: QueryControl) -> Self {
+        Self { fragment_control: Some(control), ..self }
+    }
+
+    pub(crate) fn report_cost(&self, samples_read: u64) {
+        if let Some(control) = &self.fragment_control {
+            control.0.add_read(samples_read);
+        }
     }
 
     pub(crate) fn observe(&self, plan: &QueryPlan) {

@@ -90,7 +90,7 @@ impl Default for EngineConfig {
 }
 
 /// Cost limits for all selectors of a query together; `None` for no limit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct CostLimits {
     /// Maximum number of selected series; a series counts once for each selector that selects it.
     pub series_max: Option<u64>,

@@ -25,7 +25,7 @@ impl Engine {
         }
         let engine = self.clone();
         let query = query.to_owned();
-        on_pool(move || plan(&engine, &query)).await
+        on_pool(self.reader.work_pool(), move || plan(&engine, &query)).await
     }
 
     pub(super) fn plan_instant(

@@ -11,27 +11,29 @@
 //! Step 2 is a round trip to every leader, which costs more than a small query saves. For such a query the cache only notes that it was
 //! cheap, and it is evaluated in full until it no longer is.
 //!
-//! Invariant: the result is that of an evaluation of all steps, its warnings and infos included. Annotations belong
-//! to a whole evaluation, so steps are reused only when evaluating the other steps produced the same ones.
+//! Invariant: the result is that of an evaluation of all steps, its warnings and infos included. Where [`notices`] cannot
+//! tell those, all steps are evaluated.
 
+mod notices;
 mod results;
 mod steps;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::{TimeRange, TimestampMs};
 use storage::{DataMark, ReadBy};
 
+use self::notices::StepNotices;
 pub(crate) use self::results::ResultCache;
 use self::results::{CacheEntry, CachedResult, ResultKey, joined, size_bytes};
-use super::{PlannedQuery, on_pool};
+use super::{PlannedQuery, on_workers};
+use crate::control::QueryControl;
 use crate::error::QueryError;
+use crate::exec::{EvalWorkers, StopReason};
 use crate::plan::StepGrid;
-use crate::pushdown::PushdownReport;
-use crate::value::{MatrixSeries, QueryResult, QueryStats, QueryValue};
+use crate::value::{MatrixSeries, QueryResult, QueryValue};
 
-/// The prefix of a query's own warnings and infos; the others describe the data at this moment.
-const OWN_NOTICE: &str = "PromQL ";
 /// One in this many steps is kept from before the first one that was asked for: the next query may begin a little earlier.
 const EARLIER_SHARE: i64 = 8;
 
@@ -39,18 +41,38 @@ const EARLIER_SHARE: i64 = 8;
 struct ReusableQuery<'a> {
     query: PlannedQuery<'a>,
     key: ResultKey,
+    control: QueryControl,
 }
 
 /// Runs a range query, with the help of earlier results if its options allow that.
 pub(super) async fn run(query: PlannedQuery<'_>) -> Result<QueryResult, QueryError> {
     let PlannedQuery { engine, plan, options, .. } = &query;
+    let control = options.control.clone().unwrap_or_else(|| engine.control(options.timeout));
     // A caller that sets the pushdown option wants a real evaluation.
     let is_usual = options.use_cache && options.pushdown.is_none() && engine.results.is_on();
     if !is_usual || plan.selects.is_empty() || plan.query.steps < 2 || !steps::are_separable(&query.expr) {
+        announce_bypass(&control);
         return query.run().await;
     }
     let key = ResultKey::new(query.text, plan, &engine.config);
-    ReusableQuery { query, key }.run().await
+    let timeout = options.timeout.unwrap_or(Duration::MAX).min(engine.timeout());
+    let reuse = ReusableQuery { query, key, control: control.clone() };
+    // The request for changes waits as long as a read does, so it needs the query's deadline too.
+    tokio::select! {
+        biased;
+        result = reuse.run() => result,
+        error = control.stopped() => Err(error),
+        () = tokio::time::sleep(timeout) => {
+            control.0.stop(StopReason::Timeout);
+            Err(control.stopped().await)
+        }
+    }
+}
+
+/// Tells equal queries that they need not wait for this one.
+fn announce_bypass(control: &QueryControl) {
+    // An earlier attempt may have told them.
+    let _ = control.0.uncached().set(());
 }
 
 impl ReusableQuery<'_> {
@@ -58,6 +80,7 @@ impl ReusableQuery<'_> {
         let PlannedQuery { engine, data, plan, .. } = &self.query;
         let known = match engine.results.get(&self.key) {
             Some(CacheEntry::Cheap { samples }) if self.is_cheap(samples) => {
+                announce_bypass(&self.control);
                 return self.evaluate(None).await;
             }
             Some(CacheEntry::Result(known)) => Some(known),
@@ -65,6 +88,7 @@ impl ReusableQuery<'_> {
         };
         let since = known.as_ref().map_or_else(DataMark::default, |known| known.mark.clone());
         let Some(changes) = data.changes(&since, &plan.selects).await else {
+            announce_bypass(&self.control);
             return self.query.run().await;
         };
         if let Some(known) = known {
@@ -89,7 +113,8 @@ impl ReusableQuery<'_> {
         } else if let (Some(mark), QueryValue::Matrix(series)) = (mark, &result.value)
             && engine.results.takes(size_bytes(series))
         {
-            self.keep(mark, plan.query.start_ms, series.clone(), &result);
+            let notices = StepNotices::from_result(&result, self.query.text);
+            self.keep(mark, plan.query.start_ms, series.clone(), notices, &result);
         } else {
             engine.results.remove(&self.key);
         }
@@ -113,12 +138,13 @@ impl ReusableQuery<'_> {
         let there = ((known.last_ms - grid.start_ms) / grid.step_ms) as usize + 1;
         let steps = there.min(grid.steps);
         let steps = steps::before(expr, plan, &engine.config, until_ms, steps)?;
-        // Only an evaluation shows whether the same warnings still apply, and yields an explanation.
-        let evaluates_some = options.explain || !known.warnings.is_empty() || !known.infos.is_empty();
+        // Only an evaluation shows whether the same warnings apply to other steps, and yields an explanation.
+        let has_moved = known.asked_from_ms != grid.start_ms || known.last_ms != grid.end_ms();
+        let evaluates_some = options.explain || (has_moved && known.notices.lack_steps());
         Ok(steps.min(grid.steps - usize::from(evaluates_some)))
     }
 
-    /// Evaluates the steps after the reused ones. `None` when all steps must be evaluated: warnings or infos differ, or joining both
+    /// Evaluates the steps after the reused ones. `None` when all steps must be evaluated: warnings or infos are unknown, or joining both
     /// parts lacks memory.
     async fn complete(
         &self,
@@ -132,11 +158,8 @@ impl ReusableQuery<'_> {
             let steps = grid.steps - reused_steps;
             self.query.at_steps(StepGrid { start_ms, steps, ..grid })?.run().await?
         } else {
-            self.nothing()?
+            QueryResult::from_value(QueryValue::Matrix(Vec::new()), self.control.reserve(0)?)
         };
-        if rest.warnings != known.warnings || rest.infos != known.infos {
-            return Ok(None);
-        }
         let QueryValue::Matrix(late) = &rest.value else { return Ok(None) };
         // The earlier result may have more steps and series than are asked for now.
         let Ok(mut memory) = rest.memory.beside(size_bytes(&known.series) + size_bytes(late)) else {
@@ -145,44 +168,44 @@ impl ReusableQuery<'_> {
         let earlier_ms = (grid.steps as i64 / EARLIER_SHARE + 1).saturating_mul(grid.step_ms);
         let first_ms = known.first_ms.max(grid.start_ms.saturating_sub(earlier_ms));
         let kept = TimeRange::new(first_ms, grid.time(reused_steps).saturating_sub(1));
-        let late = late.clone();
         let requested = TimeRange::new(grid.start_ms, TimestampMs::MAX);
-        let (all, series) = on_pool(move || {
-            let all = joined(&known.series, kept, &late);
-            let series = joined(&all, requested, &[]);
-            Ok((all, series))
-        })
-        .await?;
+        let notices = if reused_steps == grid.steps && known.last_ms == grid.end_ms() {
+            Some(known.notices.clone())
+        } else {
+            known.notices.join(kept, StepNotices::from_result(&rest, self.query.text))
+        };
+        // Data that is missing now would be missing from the earlier steps too.
+        let Some(notices) = notices.filter(|_| !rest.has_passing_notice()) else { return Ok(None) };
+        let warnings = notices.warnings.clone();
+        let infos = notices.write_infos(requested, self.query.text);
+        if infos.len() > self.query.engine.config.annotations_max {
+            return Ok(None);
+        }
+        let late = late.clone();
+        let (all, series) =
+            on_workers(memory.work_pool(), EvalWorkers::for_bytes(memory.bytes()), move || {
+                let all = joined(&known.series, kept, &late);
+                let series = joined(&all, requested, &[]);
+                Ok((all, series))
+            })
+            .await?;
         let value = QueryValue::Matrix(series);
         memory.resize(value.size_bytes()).map_err(storage::StorageError::from)?;
-        self.keep(now.clone(), first_ms, all, &rest);
-        Ok(Some(QueryResult { value, reused_steps, memory: Arc::new(memory), ..rest }))
-    }
-
-    /// Returns the result of no steps at all.
-    fn nothing(&self) -> Result<QueryResult, QueryError> {
-        let PlannedQuery { engine, options, .. } = &self.query;
-        let control = options.control.clone().unwrap_or_else(|| engine.control(options.timeout));
-        Ok(QueryResult {
-            value: QueryValue::Matrix(Vec::new()),
-            warnings: Vec::new(),
-            infos: Vec::new(),
-            stats: QueryStats::default(),
-            step_samples: Vec::new(),
-            explanation: None,
-            pushdown: PushdownReport::default(),
-            reused_steps: 0,
-            memory: Arc::new(control.0.memory.empty()),
-        })
+        self.keep(now.clone(), first_ms, all, notices, &rest);
+        Ok(Some(QueryResult { value, warnings, infos, reused_steps, memory: Arc::new(memory), ..rest }))
     }
 
     /// Caches a result, unless it lacks data that is only temporarily missing.
-    fn keep(&self, mark: DataMark, first_ms: TimestampMs, series: Vec<MatrixSeries>, result: &QueryResult) {
-        let notices = result.warnings.iter().chain(&result.infos);
+    fn keep(
+        &self,
+        mark: DataMark,
+        first_ms: TimestampMs,
+        series: Vec<MatrixSeries>,
+        notices: StepNotices,
+        result: &QueryResult,
+    ) {
         let is_stale = |by: ReadBy| matches!(by, ReadBy::Stale { .. });
-        if notices.into_iter().any(|text| !text.starts_with(OWN_NOTICE))
-            || self.query.data.reads().iter().any(|read| is_stale(read.by))
-        {
+        if result.has_passing_notice() || self.query.data.reads().iter().any(|read| is_stale(read.by)) {
             return;
         }
         let result = CachedResult {
@@ -190,8 +213,8 @@ impl ReusableQuery<'_> {
             first_ms,
             last_ms: self.query.plan.query.end_ms(),
             series,
-            warnings: result.warnings.clone(),
-            infos: result.infos.clone(),
+            asked_from_ms: self.query.plan.query.start_ms,
+            notices,
         };
         self.query.engine.results.put(&self.key, CacheEntry::Result(Arc::new(result)));
     }

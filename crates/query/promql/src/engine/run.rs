@@ -195,7 +195,8 @@ impl QueryRun<'_> {
         self.budget.hold(samples)?;
         self.budget.release(samples);
         let workers = EvalWorkers::for_bytes(memory.bytes());
-        let value = on_workers(workers, move || Ok(exec::folded_matrix(series))).await?;
+        let value =
+            on_workers(self.budget.work_pool(), workers, move || Ok(exec::folded_matrix(series))).await?;
         memory.resize(value.size_bytes())?;
         self.build_result(Evaluation { value, memory, totals, step_samples: Vec::new(), preparation })
     }
@@ -236,7 +237,7 @@ impl QueryRun<'_> {
         let expr = Arc::clone(&self.query.expr);
         let config = Arc::clone(&self.query.engine.config);
         let counts_steps = self.query.options.count_steps;
-        let execution = on_workers(inputs.workers(&expr), move || {
+        let execution = on_workers(self.budget.work_pool(), inputs.workers(&expr), move || {
             let mut execution = exec::execute(&expr, inputs, &config, &budget, counts_steps)?;
             // The inputs are gone, so the value does not share its labels any more.
             execution.memory.resize(execution.value.size_bytes())?;
@@ -251,8 +252,9 @@ impl QueryRun<'_> {
     /// Checks the cost of the whole query, and adds statistics, warnings and the explanation to its value.
     fn build_result(&self, evaluation: Evaluation) -> Result<QueryResult, QueryError> {
         let Evaluation { value, memory, totals, step_samples, preparation } = evaluation;
-        let PlanTotals { mut warnings, annotations, pushdown, series, remote_samples_read, nodes, .. } =
-            totals;
+        let PlanTotals {
+            mut warnings, mut annotations, pushdown, series, remote_samples_read, nodes, ..
+        } = totals;
         let PlannedQuery { engine, text, options, .. } = self.query;
         let stats = QueryStats {
             series,
@@ -266,6 +268,8 @@ impl QueryRun<'_> {
         self.budget.within_cost(stats.series, stats.samples_read)?;
         warnings.sort();
         warnings.dedup();
+        let mut raised = std::mem::take(&mut annotations.raised);
+        raised.retain(|(location, _)| self.query.plan[location.node].grid == self.query.plan.query);
         let (evaluation_warnings, infos) = annotations.into_texts(text, engine.config.annotations_max);
         warnings.extend(evaluation_warnings);
         let explanation = options.explain.then(|| Box::new(self.explain().with_run(&nodes)));
@@ -280,6 +284,7 @@ impl QueryRun<'_> {
             pushdown,
             reused_steps: 0,
             memory,
+            raised,
         })
     }
 }

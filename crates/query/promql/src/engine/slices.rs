@@ -145,7 +145,8 @@ async fn fold_on_workers<T: Send + 'static>(
 ) -> Result<T, QueryError> {
     let none = FoldedSeries::new(folded.node, None, budget);
     let mut lent = std::mem::replace(folded, none);
-    let (result, returned) = on_workers(workers, move || Ok((work(&mut lent), lent))).await?;
+    let (result, returned) =
+        on_workers(budget.work_pool(), workers, move || Ok((work(&mut lent), lent))).await?;
     *folded = returned;
     result
 }

@@ -2,39 +2,27 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use tokio::sync::oneshot;
+use storage::WorkPool;
 
 use crate::error::QueryError;
 use crate::exec::EvalWorkers;
 
-/// Runs an evaluation here, or on a thread of its own, so that the system shares the processors between a small query and a
-/// big one; its blocks of series go to the CPU pool besides. A panic becomes an error.
+/// Runs an evaluation here, or in a pool. A panic becomes an error.
 pub(crate) async fn on_workers<T: Send + 'static>(
+    pool: WorkPool,
     workers: EvalWorkers,
     work: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
 ) -> Result<T, QueryError> {
-    if workers == EvalWorkers::Caller {
-        return caught(work);
-    }
-    elsewhere(|job| drop(tokio::task::spawn_blocking(job)), work).await
+    if workers == EvalWorkers::Caller { caught(work) } else { on_pool(pool, work).await }
 }
 
-/// Runs work that waits for nothing on the CPU pool. A panic becomes an error.
+/// Runs work that waits for nothing in a pool. A panic becomes an error.
 pub(crate) async fn on_pool<T: Send + 'static>(
+    pool: WorkPool,
     work: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
 ) -> Result<T, QueryError> {
-    elsewhere(rayon::spawn, work).await
-}
-
-/// Hands work to other threads as a box, so that their code for a job is compiled once.
-async fn elsewhere<T: Send + 'static>(
-    spawn: fn(Box<dyn FnOnce() + Send>),
-    work: impl FnOnce() -> Result<T, QueryError> + Send + 'static,
-) -> Result<T, QueryError> {
-    let (sender, receiver) = oneshot::channel();
-    // Sending fails when the caller has dropped the future.
-    spawn(Box::new(move || drop(sender.send(caught(work)))));
-    receiver.await.map_err(|_| QueryError::Cancelled)?
+    // The job fails only when the runtime stops.
+    pool.run(move || caught(work)).await.map_err(|_| QueryError::Cancelled)?
 }
 
 fn caught<T>(work: impl FnOnce() -> Result<T, QueryError>) -> Result<T, QueryError> {

@@ -47,8 +47,8 @@ fn for_each_block(
     if count <= 1 || meter.workers != EvalWorkers::Pool {
         return (0..count).try_for_each(run);
     }
-    let round = rayon::current_num_threads() * BLOCKS_PER_ROUND;
-    (0..count)
-        .step_by(round)
-        .try_for_each(|first| (first..count.min(first + round)).into_par_iter().try_for_each(run))
+    let round = storage::WorkPool::width() * BLOCKS_PER_ROUND;
+    (0..count).step_by(round).try_for_each(|first| {
+        meter.divide(|| (first..count.min(first + round)).into_par_iter().try_for_each(run))
+    })
 }

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use storage::QueryMemory;
-use tokio::sync::Notify;
+use storage::{QueryMemory, WorkPool};
+use tokio::sync::{Notify, SetOnce};
 
 use crate::engine::CostLimits;
 use crate::error::QueryError;
@@ -38,6 +38,7 @@ struct RunState {
     busy_nanos: AtomicU64,
     stopped: AtomicU8,
     woken: Notify,
+    uncached: SetOnce<()>,
     cost: OnceLock<CostLimits>,
 }
 
@@ -55,6 +56,20 @@ impl QueryBudget {
             turn: tokio::sync::Mutex::default(),
             memory: self.memory.clone(),
         }
+    }
+
+    pub(crate) fn work_pool(&self) -> WorkPool {
+        self.memory.work_pool()
+    }
+
+    /// Returns the flag that is set once it is known that the result cache will not keep the result.
+    pub(crate) fn uncached(&self) -> &SetOnce<()> {
+        &self.run.uncached
+    }
+
+    /// Counts samples that were decoded under another budget.
+    pub(crate) fn add_read(&self, samples: u64) {
+        self.run.read.fetch_add(samples, Ordering::Relaxed);
     }
 
     /// Sets the cost limits of the query; only the first call counts.
@@ -93,8 +108,9 @@ impl QueryBudget {
         }
     }
 
-    /// Fails when the query was stopped.
+    /// Fails when the query was stopped. Long work gives way to other queries here.
     pub(crate) fn check(&self) -> Result<(), QueryError> {
+        storage::take_turns();
         match self.run.stopped.load(Ordering::SeqCst) {
             0 => Ok(()),
             1 => Err(QueryError::Timeout { limit: self.run.timeout }),

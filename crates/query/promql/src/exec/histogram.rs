@@ -14,6 +14,7 @@ use model::labels::NameFilter;
 use storage::MemoryReservation;
 
 use self::classic::ClassicBucket;
+pub(crate) use self::notes::RaisedSteps;
 use self::notes::SampleNote;
 use super::label_ids::LabelIds;
 use super::meter::Meter;
@@ -164,7 +165,7 @@ impl HistogramInput<'_> {
             }
             vector.push(histogram.series, VectorRow::from_floats(floats));
         }
-        notes.texts().into_iter().for_each(|text| self.meter.info(self.span, text));
+        notes.report(self.span, self.meter);
         Ok(vector)
     }
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use storage::MemoryReservation;
 
-use super::QueryBudget;
 use super::note::{EvalNote, EvalNotes};
 use super::workers::EvalWorkers;
+use super::{QueryBudget, RaisedSteps};
 use crate::annotation::{AnnotationLevel, AnnotationLocation, QueryAnnotations};
 use crate::ast::{NodeId, PositionRange};
 use crate::error::QueryError;
@@ -70,6 +70,11 @@ impl<'a> Meter<'a> {
         self.budget.check()
     }
 
+    /// Runs work whose parallel iterators use the helpers of the query's pool, if it is large enough for them.
+    pub(super) fn divide<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        if self.workers == EvalWorkers::Pool { self.budget.work_pool().divide(work) } else { work() }
+    }
+
     /// Reserves bytes, before they are allocated.
     pub(super) fn charge(&self, bytes: usize) -> Result<(), QueryError> {
         Ok(self.memory.lock().grow(bytes as u64)?)
@@ -121,6 +126,11 @@ impl<'a> Meter<'a> {
 
     pub(super) fn info(&self, span: PositionRange, text: impl Into<String>) {
         self.annotate(AnnotationLevel::Info, span, text.into());
+    }
+
+    /// Adds the info that counts of buckets were raised, and keeps its steps.
+    pub(super) fn note_raised(&self, span: PositionRange, steps: RaisedSteps) {
+        self.annotations.lock().add_raised(AnnotationLocation { node: self.node, span }, steps);
     }
 
     /// Adds a note about a metric, where its text names one.

@@ -27,9 +27,9 @@ const BYTE_NANOS: usize = 1;
 pub(crate) enum EvalWorkers {
     /// The async thread that has the work. It must not wait for the CPU pool.
     Caller,
-    /// A thread of its own.
+    /// One thread of the query's pool.
     Thread,
-    /// A thread of its own, and the CPU pool.
+    /// A thread of the query's pool, and its helpers.
     Pool,
 }
 

@@ -54,6 +54,6 @@ impl DistinctNodes {
             }
             Ok(results)
         };
-        on_workers(EvalWorkers::for_bytes(bytes), copy).await
+        on_workers(budget.work_pool(), EvalWorkers::for_bytes(bytes), copy).await
     }
 }

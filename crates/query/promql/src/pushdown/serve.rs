@@ -70,9 +70,13 @@ impl Engine {
             let work = async {
                 let mut part = planned.evaluate(data.as_ref(), &budget).await?;
                 part.stats.samples_read = part.stats.samples_read.saturating_add(budget.samples_read());
+                self.report_cost(part.stats.samples_read);
                 part.warnings.extend(data.warnings());
                 let forms = planned.fragment.row_forms;
-                on_workers(EvalWorkers::for_bytes(part.size_bytes()), move || Ok(encode(&part, forms))).await
+                on_workers(budget.work_pool(), EvalWorkers::for_bytes(part.size_bytes()), move || {
+                    Ok(encode(&part, forms))
+                })
+                .await
             };
             tokio::select! {
                 // Frames that are ready at once need no timer.
@@ -129,7 +133,10 @@ pub(super) async fn evaluate_tasks(
     let config = Arc::clone(&reader.engine.config);
     let budget = Arc::clone(budget);
     let workers = inputs.workers(&expr);
-    let mut part = on_workers(workers, move || execute_part(&expr, &tasks, inputs, &config, &budget)).await?;
+    let mut part = on_workers(budget.work_pool(), workers, move || {
+        execute_part(&expr, &tasks, inputs, &config, &budget)
+    })
+    .await?;
     // The caller limits the series of each select over all parts.
     part.selected = vec![0; plan.selects.len()];
     for (node, run) in plan.nodes.iter().zip(&totals.nodes) {
@@ -163,7 +170,11 @@ impl PlannedFragment {
         let mut result = query.run().await?;
         // The warnings of the storage come first.
         result.warnings.splice(0..0, data.warnings());
-        on_workers(EvalWorkers::for_bytes(result.memory.bytes()), move || Ok(encode_whole(&result))).await
+        self.engine.report_cost(result.stats.samples_read);
+        on_workers(result.memory.work_pool(), EvalWorkers::for_bytes(result.memory.bytes()), move || {
+            Ok(encode_whole(&result))
+        })
+        .await
     }
 
     /// Evaluates the tasks, with the help of the evaluators that hold the data.

@@ -7,6 +7,7 @@ use model::{TenantScope, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use storage::{DataMark, MemoryCache};
 
+use super::notices::StepNotices;
 use crate::engine::SourceResolution;
 use crate::plan::QueryPlan;
 use crate::value::MatrixSeries;
@@ -67,8 +68,9 @@ pub(super) struct CachedResult {
     pub(super) last_ms: TimestampMs,
     /// Sorted by labels.
     pub(super) series: Vec<MatrixSeries>,
-    pub(super) warnings: Vec<String>,
-    pub(super) infos: Vec<String>,
+    /// The first step that the last query asked for.
+    pub(super) asked_from_ms: TimestampMs,
+    pub(super) notices: StepNotices,
 }
 
 /// Cache of range query results. Shared by all queries of an engine.
@@ -121,7 +123,7 @@ impl ResultCache {
     pub(super) fn put(&self, key: &ResultKey, entry: CacheEntry) {
         let series_bytes = match &entry {
             CacheEntry::Cheap { .. } => 0,
-            CacheEntry::Result(result) => size_bytes(&result.series),
+            CacheEntry::Result(result) => size_bytes(&result.series) + result.notices.size_bytes(),
         };
         let bytes = ENTRY_BYTES + key.query.len() as u64 + series_bytes;
         let mut kept = self.kept.lock();
@@ -134,14 +136,7 @@ impl ResultCache {
 
 /// Returns the size of series in bytes, including shared labels and histograms.
 pub(super) fn size_bytes(series: &[MatrixSeries]) -> u64 {
-    let histograms = |one: &MatrixSeries| -> usize {
-        one.histograms.iter().map(|(_, histogram)| size_of::<TimestampMs>() + histogram.size_bytes()).sum()
-    };
-    let size = |one: &MatrixSeries| {
-        let points = one.points.len() * size_of::<(TimestampMs, f64)>();
-        size_of::<MatrixSeries>() + one.labels.as_bytes().len() + points + histograms(one)
-    };
-    series.iter().map(size).sum::<usize>() as u64
+    series.iter().map(MatrixSeries::kept_bytes).sum()
 }
 
 /// Returns the samples that `early` has within a time range, followed by those of `late`. Both are sorted by labels, as the result is.
@@ -200,8 +195,8 @@ mod tests {
             first_ms: TimestampMs(0),
             last_ms: TimestampMs(0),
             series: vec![series("a", &vec![0; size])],
-            warnings: Vec::new(),
-            infos: Vec::new(),
+            asked_from_ms: TimestampMs(0),
+            notices: StepNotices::default(),
         };
         let one = ENTRY_BYTES + 1 + size_bytes(&result(100).series);
         let entry = |size| CacheEntry::Result(Arc::new(result(size)));

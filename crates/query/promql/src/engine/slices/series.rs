@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{LabelSet, TimeRange};
-use storage::{MemoryReservation, SelectRequest, SeriesSet, StorageError};
+use storage::{MemoryReservation, SelectRequest, SeriesSet, StorageError, WorkPool};
 
 use super::ranges::SeriesShare;
 use super::windows::summarized;
@@ -176,17 +176,18 @@ impl SeriesSlicer<'_> {
             let bytes = size_bytes(&set);
             let sample_bytes = bytes as f64 / sample_count_max(&set).max(1) as f64;
             slicer.advance(bytes, set.series.len() as u64);
-            (known, memory) = on_workers(EvalWorkers::for_reading(&set), move || {
-                for series in &set.series {
-                    if !known.contains_key(&series.labels) {
-                        memory.grow(KNOWN_SERIES_BYTES + series.labels.as_bytes().len() as u64)?;
+            (known, memory) =
+                on_workers(self.budget.work_pool(), EvalWorkers::for_reading(&set), move || {
+                    for series in &set.series {
+                        if !known.contains_key(&series.labels) {
+                            memory.grow(KNOWN_SERIES_BYTES + series.labels.as_bytes().len() as u64)?;
+                        }
+                        let more = series.samples.sample_count_max() as f64 * sample_bytes;
+                        *known.entry(series.labels.clone()).or_default() += more as u64;
                     }
-                    let more = series.samples.sample_count_max() as f64 * sample_bytes;
-                    *known.entry(series.labels.clone()).or_default() += more as u64;
-                }
-                Ok((known, memory))
-            })
-            .await?;
+                    Ok((known, memory))
+                })
+                .await?;
             let series_max = self.reader.data.series_max();
             if known.len() > series_max {
                 return Err(StorageError::too_many_series(series_max).into());
@@ -205,14 +206,14 @@ impl SeriesSlicer<'_> {
         while let Some(mut share) = waiting.pop() {
             let mut parts = Vec::new();
             if share.bytes() > bytes_max {
-                (share, parts) = divide(share, bytes_max).await?;
+                (share, parts) = divide(self.budget.work_pool(), share, bytes_max).await?;
             }
             if parts.is_empty() {
                 match self.evaluate_slice(&share).await {
                     Ok(slice) => slices.push(slice),
                     Err(error) if is_too_large(&error) => {
                         bytes_max = bytes_max.min(share.bytes() / RETRY_PARTS);
-                        (_, parts) = divide(share, bytes_max).await?;
+                        (_, parts) = divide(self.budget.work_pool(), share, bytes_max).await?;
                         if parts.is_empty() {
                             return Err(error);
                         }
@@ -225,7 +226,10 @@ impl SeriesSlicer<'_> {
         let selectors: Vec<NodeId> = self.calls.iter().map(|(call, _)| call.selector).collect();
         let bytes = slices.iter().flat_map(|slice| &slice.folded).map(|folded| folded.memory.bytes()).sum();
         let budget = Arc::clone(self.budget);
-        on_workers(EvalWorkers::for_bytes(bytes), move || Ok(join_slices(&selectors, slices, &budget))).await
+        on_workers(self.budget.work_pool(), EvalWorkers::for_bytes(bytes), move || {
+            Ok(join_slices(&selectors, slices, &budget))
+        })
+        .await
     }
 
     async fn evaluate_slice(&self, share: &SeriesShare) -> Result<SliceResults, QueryError> {
@@ -238,7 +242,7 @@ impl SeriesSlicer<'_> {
         let calls = Arc::clone(&self.calls);
         let budget = self.budget.for_attempt();
         // How long windows take does not follow from the size of their samples, so they never run on an async thread.
-        on_workers(EvalWorkers::Pool, move || {
+        on_workers(self.budget.work_pool(), EvalWorkers::Pool, move || {
             let mut slice =
                 SliceResults { folded: Vec::new(), annotations: QueryAnnotations::default(), warnings };
             for (call, plan) in calls.iter() {
@@ -253,9 +257,13 @@ impl SeriesSlicer<'_> {
 }
 
 /// Returns a share and its parts.
-async fn divide(share: SeriesShare, bytes_max: u64) -> Result<(SeriesShare, Vec<SeriesShare>), QueryError> {
+async fn divide(
+    pool: WorkPool,
+    share: SeriesShare,
+    bytes_max: u64,
+) -> Result<(SeriesShare, Vec<SeriesShare>), QueryError> {
     let workers = EvalWorkers::for_bytes(share.series.len() as u64 * DIVIDE_BYTES);
-    on_workers(workers, move || share.divide(bytes_max).map(|parts| (share, parts))).await
+    on_workers(pool, workers, move || share.divide(bytes_max).map(|parts| (share, parts))).await
 }
 
 fn join_slices(selectors: &[NodeId], mut slices: Vec<SliceResults>, budget: &QueryBudget) -> CallResults {

@@ -75,7 +75,10 @@ impl SummarySelect<'_> {
         let kind = long.folding.kind;
         let workers =
             EvalWorkers::for_bytes((summary.series.len() + recent.series.len()) as u64 * JOIN_BYTES);
-        let set = on_workers(workers, move || Ok(joined(&summary, kind, recent, start_ms))).await?;
+        let set = on_workers(self.budget.work_pool(), workers, move || {
+            Ok(joined(&summary, kind, recent, start_ms))
+        })
+        .await?;
         if set.series.len() > self.data.series_max() {
             return Err(StorageError::too_many_series(self.data.series_max()).into());
         }

@@ -174,11 +174,14 @@ impl HistogramFold {
         self.groups.resize_with(rows_of.len(), || None);
         let new_bytes = AtomicUsize::new(0);
         let groups_min = meter.workers.items_min(GROUPS_MIN);
-        self.groups.par_iter_mut().zip(rows_of).with_min_len(groups_min).for_each(|(seen, rows)| {
-            let rows = GroupRows { rows, all, meter, new_bytes: &new_bytes };
-            if rows.with_cells().next().is_some() {
-                seen.get_or_insert_with(|| GroupHistograms::new(op)).add(op, &rows, &mixed);
-            }
+        let groups = self.groups.par_iter_mut().zip(rows_of).with_min_len(groups_min);
+        meter.divide(|| {
+            groups.for_each(|(seen, rows)| {
+                let rows = GroupRows { rows, all, meter, new_bytes: &new_bytes };
+                if rows.with_cells().next().is_some() {
+                    seen.get_or_insert_with(|| GroupHistograms::new(op)).add(op, &rows, &mixed);
+                }
+            })
         });
         meter.check()?;
         meter.charge(new_bytes.into_inner())

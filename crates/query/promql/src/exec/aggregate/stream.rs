@@ -194,11 +194,14 @@ fn add_wave<S: AggregateState>(
     if let ([states], [members]) = (&mut *states, rows_of) {
         let first = states.steps().start;
         let tiles = states.as_mut_slice().par_chunks_mut(STEPS_TILE).with_min_len(items_min).enumerate();
-        tiles.for_each(|(tile, states)| add(states, first + tile * STEPS_TILE, members));
+        meter.divide(|| tiles.for_each(|(tile, states)| add(states, first + tile * STEPS_TILE, members)));
     } else {
-        states.par_iter_mut().zip(rows_of).with_min_len(items_min).for_each(|(states, members)| {
-            let first = states.steps().start;
-            add(states.as_mut_slice(), first, members);
+        let groups = states.par_iter_mut().zip(rows_of).with_min_len(items_min);
+        meter.divide(|| {
+            groups.for_each(|(states, members)| {
+                let first = states.steps().start;
+                add(states.as_mut_slice(), first, members);
+            })
         });
     }
     Ok(())

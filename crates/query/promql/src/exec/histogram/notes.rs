@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use model::TimestampMs;
 use model::float::{format_general, format_general_digits};
+use model::{TimeRange, TimestampMs};
 
 use super::classic::ForcedMonotonicity;
 use super::native::NanNote;
+use crate::ast::PositionRange;
 use crate::exec::function::date;
+use crate::exec::meter::Meter;
 
 /// The page that explains why counts are raised.
 const MONOTONICITY_LINK: &str =
@@ -25,17 +27,23 @@ pub(super) enum SampleNote {
 /// The notes about the histograms of one metric.
 #[derive(Debug, Default)]
 struct MetricNotes {
-    raised: Option<RaisedSamples>,
+    raised: BTreeMap<TimestampMs, RaisedSamples>,
     nan: Vec<NanNote>,
 }
 
-/// Where counts were raised, in all samples of a name.
+/// Where counts were raised, in some samples.
 #[derive(Clone, Copy, Debug)]
 struct RaisedSamples {
     raised: ForcedMonotonicity,
     samples: u64,
-    first_ms: TimestampMs,
-    last_ms: TimestampMs,
+}
+
+/// Where the counts of one metric were raised, step by step. The info about them names their number and times.
+#[derive(Clone, Debug)]
+pub(crate) struct RaisedSteps {
+    /// Empty if annotations name no metric.
+    pub(crate) metric: String,
+    steps: BTreeMap<TimestampMs, RaisedSamples>,
 }
 
 /// The notes by metric name.
@@ -52,37 +60,57 @@ impl HistogramNotes {
             SampleNote::Nan(note) if !named.nan.contains(&note) => named.nan.push(note),
             SampleNote::Nan(_) => {}
             SampleNote::Raised(raised) => {
-                let all = named.raised.get_or_insert(RaisedSamples {
-                    raised,
-                    samples: 0,
-                    first_ms: time_ms,
-                    last_ms: time_ms,
-                });
-                all.raised = all.raised.and(raised);
-                all.samples += 1;
-                all.first_ms = all.first_ms.min(time_ms);
-                all.last_ms = all.last_ms.max(time_ms);
+                let one = RaisedSamples { raised, samples: 1 };
+                named.raised.entry(time_ms).and_modify(|all| *all = all.and(one)).or_insert(one);
             }
         }
     }
 
-    /// Returns the infos.
-    pub(super) fn texts(self) -> Vec<String> {
-        let mut texts = Vec::new();
-        for (name, said) in self.0 {
-            let suffix = metric_note(&name);
-            texts.extend(said.nan.into_iter().map(|note| format!("{}{suffix}", note.text())));
-            texts.extend(said.raised.map(|raised| raised.text(&suffix)));
+    /// Adds the infos to a node.
+    pub(super) fn report(self, span: PositionRange, meter: &Meter<'_>) {
+        for (metric, MetricNotes { raised, nan }) in self.0 {
+            for note in nan {
+                meter.info(span, format!("{}{}", note.text(), metric_note(&metric)));
+            }
+            meter.note_raised(span, RaisedSteps { metric, steps: raised });
         }
-        texts
+    }
+}
+
+impl RaisedSteps {
+    /// Returns the steps within a range.
+    pub(crate) fn within(&self, range: TimeRange) -> Self {
+        let mut part = self.clone();
+        part.steps.retain(|time_ms, _| range.contains(*time_ms));
+        part
+    }
+
+    /// Adds other steps.
+    pub(crate) fn extend(&mut self, other: &Self) {
+        self.steps.extend(&other.steps);
+    }
+
+    pub(crate) fn size_bytes(&self) -> u64 {
+        (self.metric.len() + self.steps.len() * size_of::<(TimestampMs, RaisedSamples)>()) as u64
+    }
+
+    /// Returns the info; `None` without steps.
+    pub(crate) fn text(&self) -> Option<String> {
+        let times_ms = [*self.steps.first_key_value()?.0, *self.steps.last_key_value()?.0];
+        let all = self.steps.values().copied().reduce(RaisedSamples::and)?;
+        Some(all.text(&metric_note(&self.metric), times_ms))
     }
 }
 
 impl RaisedSamples {
-    fn text(&self, of_metric: &str) -> String {
+    fn and(self, other: Self) -> Self {
+        Self { raised: self.raised.and(other.raised), samples: self.samples + other.samples }
+    }
+
+    fn text(&self, of_metric: &str, times_ms: [TimestampMs; 2]) -> String {
         let [lowest, highest] = [self.raised.bound_min, self.raised.bound_max].map(format_general);
         let difference = format_general_digits(self.raised.difference_max, DIFFERENCE_DIGITS);
-        let [first, last] = [self.first_ms, self.last_ms].map(date::text);
+        let [first, last] = times_ms.map(date::text);
         format!(
             "input to histogram_quantile needed to be fixed for monotonicity (see {MONOTONICITY_LINK}){of_metric}, from \
              buckets {lowest} to {highest}, with a max diff of {difference}, over {} samples from {first} to {last}",

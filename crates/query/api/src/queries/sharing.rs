@@ -1,0 +1,192 @@
+//! Lets equal queries of many viewers share their work. `key` says which are equal, and `flights` lists those that run.
+//!
+//! A running graph may lack a write that was acknowledged before an equal one arrived. So the later one does not take its answer:
+//! 1. It waits, without a permit, until the running one has filled the result cache.
+//! 2. One of those that waited then runs, and asks what has changed. It began after the others arrived, so they take its answer.
+//!
+//! An instant query shares only with `max_age`. It then takes one of the recent `answers`, or that of a running query.
+//!
+//! Errors and incomplete answers are never taken: whoever waited for one runs by itself. A query whose caller leaves goes on while
+//! others wait for it, and a moment longer, since Grafana cancels its open requests just before it sends them again.
+
+mod answers;
+mod flights;
+mod key;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use promql::{Engine, QueryError, QueryOptions, QueryResult};
+use tokio::runtime::Handle;
+
+use self::answers::{RecentAnswers, SharedAnswer};
+use self::flights::{Flight, FlightLead, FlightRole, Flights, WaitFor};
+use self::key::SharingKey;
+use super::tracking::TrackedQuery;
+use super::{Queries, QueryContext};
+use crate::{ApiError, QueryReport, QueryRequest, ReadScope, Steps};
+
+/// An instant query is for the present if its time is this close to the querier's clock. Grafana sends that of the browser.
+const PRESENT_MS: u64 = 10_000;
+
+type QueryOutcome = Result<(QueryResult, QueryReport), ApiError>;
+
+/// What the queries of a process share.
+pub(super) struct SharedQueries {
+    flights: Flights,
+    recent: Arc<RecentAnswers>,
+}
+
+/// One caller's query that may share work.
+pub(super) struct SharedCall {
+    key: Arc<SharingKey>,
+    steps: Steps,
+    age_max: Duration,
+    /// How many flights had begun when it arrived.
+    flights_before: u64,
+    /// Set once it runs itself.
+    own_flight: OnceLock<Arc<Flight>>,
+}
+
+/// How a caller's wait has ended.
+enum WaitEnd<'a> {
+    Answered(Box<QueryResult>),
+    MustRun(FlightLead<'a>),
+}
+
+/// A query that moves to a task of its own when its caller leaves. Until then it needs none, which saves waking another thread.
+struct LingeringQuery {
+    call: Arc<SharedCall>,
+    /// `None` once it has ended.
+    run: Option<BoxFuture<'static, QueryOutcome>>,
+}
+
+impl Drop for LingeringQuery {
+    fn drop(&mut self) {
+        if let Some(run) = self.run.take()
+            && let Some(flight) = self.call.own_flight.get().filter(|flight| flight.may_be_wanted()).cloned()
+            && let Ok(runtime) = Handle::try_current()
+            && !std::thread::panicking()
+        {
+            runtime.spawn(async move {
+                tokio::select! {
+                    _ = run => {}
+                    () = flight.wait_until_abandoned() => {}
+                }
+            });
+        }
+    }
+}
+
+impl SharedQueries {
+    pub(super) fn new(engine: &Engine) -> Self {
+        Self { flights: Flights::default(), recent: RecentAnswers::new(engine) }
+    }
+}
+
+impl Queries {
+    /// Answers a query as [`Queries::run`] does, with the help of equal ones. `age_max` is zero unless the caller has set `max_age`.
+    pub(crate) async fn run_shared(
+        self: &Arc<Self>,
+        request: QueryRequest<'_>,
+        scope: ReadScope,
+        options: QueryOptions,
+        age_max: Duration,
+    ) -> QueryOutcome {
+        let steps = request.steps;
+        let is_present = steps.start_ms.0.abs_diff(self.now_ms().0) <= PRESENT_MS;
+        let may_share = !steps.is_instant() || (is_present && !age_max.is_zero());
+        let Some(key) = may_share.then(|| SharingKey::new(request, &scope, &options)).flatten() else {
+            return self.run(request, scope, options).await;
+        };
+        let flights_before = self.shared.flights.count_begun();
+        let call = Arc::new(SharedCall {
+            key: Arc::new(key),
+            steps,
+            age_max,
+            flights_before,
+            own_flight: OnceLock::new(),
+        });
+        let mut query = LingeringQuery { call: Arc::clone(&call), run: None };
+        let queries = Arc::clone(self);
+        let run = async move { queries.run_for_client(call.request(), scope, options, Some(&call)).await };
+        let outcome = query.run.insert(run.boxed()).await;
+        query.run = None;
+        outcome
+    }
+
+    /// Takes the answer of an equal query, or else evaluates the query and offers its answer to others.
+    pub(super) async fn take_or_evaluate(
+        &self,
+        call: &SharedCall,
+        tracked: &mut TrackedQuery<'_>,
+        context: QueryContext,
+        options: QueryOptions,
+    ) -> QueryOutcome {
+        let end = tokio::select! {
+            // A query that need not wait needs no timer.
+            biased;
+            end = self.wait_for_equal(call, tracked) => end,
+            error = tracked.control.stopped() => return Err(error.into()),
+            () = tokio::time::sleep(context.time_left()) => return Err(QueryError::Timeout { limit: context.timeout }.into()),
+        };
+        let lead = match end {
+            WaitEnd::Answered(result) => {
+                tracked.report.is_shared = true;
+                return Ok((*result, tracked.succeed(0)));
+            }
+            WaitEnd::MustRun(lead) => lead,
+        };
+        let (result, report) =
+            self.run_attempts(tracked, context, &*self.ports.views, call.request(), options).await?;
+        if result.has_passing_notice() || !(call.steps.is_instant() || lead.has_takers()) {
+            return Ok((result, report));
+        }
+        // Without memory for a copy, the others run by themselves.
+        let Ok(memory) = tracked.control.reserve(result.value.kept_bytes()) else {
+            return Ok((result, report));
+        };
+        let (result, answer) = SharedAnswer::copy_from(result, memory.bytes()).await?;
+        if call.steps.is_instant() {
+            self.shared.recent.keep(&call.key, &answer);
+        }
+        lead.finish(answer, memory);
+        Ok((result, report))
+    }
+
+    /// Waits for at most two equal queries: one that fills the cache, and one whose answer it may take.
+    async fn wait_for_equal(&self, call: &SharedCall, tracked: &TrackedQuery<'_>) -> WaitEnd<'_> {
+        let control = &tracked.control;
+        if let Some(answer) = self.shared.recent.get(&call.key, call.age_max)
+            && let Some(result) = answer.copy_for(control).await
+        {
+            return WaitEnd::Answered(result);
+        }
+        let mut wanted = WaitFor::CacheOrAnswer;
+        loop {
+            match self.shared.flights.join(call, wanted, control, self.limits().queued_max) {
+                FlightRole::Lead(lead) => return WaitEnd::MustRun(lead),
+                FlightRole::AwaitCache(waiter) => {
+                    waiter.wait_for_cache().await;
+                    wanted = WaitFor::Answer;
+                }
+                FlightRole::AwaitAnswer(mut waiter) => {
+                    if let Some(answer) = waiter.wait_for_answer().await
+                        && let Some(result) = answer.copy_for(control).await
+                    {
+                        return WaitEnd::Answered(result);
+                    }
+                    wanted = WaitFor::Nothing;
+                }
+            }
+        }
+    }
+}
+
+impl SharedCall {
+    fn request(&self) -> QueryRequest<'_> {
+        QueryRequest { text: &self.key.text, steps: self.steps }
+    }
+}

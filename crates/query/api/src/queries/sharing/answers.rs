@@ -1,0 +1,109 @@
+//! The answers that equal queries take, and the cache of those to instant queries with `max_age`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::lru::LruMap;
+use parking_lot::Mutex;
+use promql::{Engine, QueryControl, QueryResult, QueryValue};
+use storage::{MemoryCache, WorkPool};
+use tokio::time::Instant;
+
+use super::key::SharingKey;
+use crate::ApiError;
+
+/// The cache is as large as one in this many bytes of the result cache.
+const CACHE_SHARE: u64 = 4;
+/// One answer takes at most one in this many bytes of it.
+const ANSWER_SHARE: u64 = 4;
+/// About what an entry takes without its texts and its value.
+const ENTRY_BYTES: u64 = 1024;
+/// Larger values are copied off the async threads.
+const INLINE_BYTES_MAX: u64 = 1 << 20;
+
+/// A complete answer.
+#[derive(Debug)]
+pub(super) struct SharedAnswer {
+    value: QueryValue,
+    value_bytes: u64,
+    warnings: Vec<String>,
+    infos: Vec<String>,
+    answered_at: Instant,
+}
+
+/// The last answer of each instant query with `max_age`. Evicts the least recently used first.
+#[derive(Debug)]
+pub(super) struct RecentAnswers {
+    bytes_max: u64,
+    kept: Mutex<LruMap<Arc<SharingKey>, Arc<SharedAnswer>>>,
+}
+
+async fn run_copy<T: Send + 'static>(
+    bytes: u64,
+    copy: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    if bytes <= INLINE_BYTES_MAX {
+        return Ok(copy());
+    }
+    let copied = WorkPool::People.run(copy).await;
+    copied.map_err(|error| ApiError::Internal(format!("the result could not be copied: {error}")))
+}
+
+impl SharedAnswer {
+    /// Returns a result and its copy. The caller has reserved `value_bytes` for that.
+    pub(super) async fn copy_from(
+        result: QueryResult,
+        value_bytes: u64,
+    ) -> Result<(QueryResult, Arc<Self>), ApiError> {
+        let (value, result) = run_copy(value_bytes, move || (result.value.clone(), result)).await?;
+        let warnings = result.warnings.clone();
+        let infos = result.infos.clone();
+        Ok((result, Arc::new(Self { value, value_bytes, warnings, infos, answered_at: Instant::now() })))
+    }
+
+    /// Returns the answer as the result of another query; `None` if that has no memory for it.
+    pub(super) async fn copy_for(self: Arc<Self>, control: &QueryControl) -> Option<Box<QueryResult>> {
+        let memory = control.reserve(self.value_bytes).ok()?;
+        let copy = run_copy(self.value_bytes, move || {
+            let mut result = Box::new(QueryResult::from_value(self.value.clone(), memory));
+            result.warnings.clone_from(&self.warnings);
+            result.infos.clone_from(&self.infos);
+            result
+        });
+        copy.await.ok()
+    }
+}
+
+impl RecentAnswers {
+    /// Creates a cache that gives way when the engine's process is short of memory.
+    pub(super) fn new(engine: &Engine) -> Arc<Self> {
+        let bytes_max = engine.config().result_cache_bytes_max / CACHE_SHARE;
+        let cache = Arc::new(Self { bytes_max, kept: Mutex::new(LruMap::new(bytes_max)) });
+        engine.memory().add_cache(&cache);
+        cache
+    }
+
+    pub(super) fn get(&self, key: &Arc<SharingKey>, age_max: Duration) -> Option<Arc<SharedAnswer>> {
+        self.kept.lock().get(key).filter(|answer| answer.answered_at.elapsed() <= age_max).cloned()
+    }
+
+    pub(super) fn keep(&self, key: &Arc<SharingKey>, answer: &Arc<SharedAnswer>) {
+        let notices: usize = answer.warnings.iter().chain(&answer.infos).map(String::len).sum();
+        let bytes = ENTRY_BYTES + key.size_bytes() + answer.value_bytes + notices as u64;
+        if bytes <= self.bytes_max / ANSWER_SHARE {
+            let evicted = self.kept.lock().insert(Arc::clone(key), Arc::clone(answer), bytes);
+            drop(evicted);
+        }
+    }
+}
+
+impl MemoryCache for RecentAnswers {
+    fn size_bytes(&self) -> u64 {
+        self.kept.lock().weight()
+    }
+
+    fn evict(&self, bytes: u64) {
+        let evicted = self.kept.lock().evict(bytes);
+        drop(evicted);
+    }
+}

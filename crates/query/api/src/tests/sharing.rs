@@ -1,0 +1,176 @@
+//! Which equal queries share their work, in virtual time.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use access::Caller;
+use axum::Router;
+use axum::body::Body;
+use futures::future::join_all;
+use http::Request;
+use http::request::Builder;
+use model::TenantScope;
+use promql::EngineConfig;
+use serde_json::Value;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use crate::tests::support::{Memory, SlowReads, limited_routes, send};
+use crate::{Queries, QueryLimits};
+
+const GRAPH: &str = "query_range?query=count(up)&start=0&end=100&step=10";
+const INSTANT: &str = "query?query=count(up)&max_age=10s";
+const MOMENT: Duration = Duration::from_millis(400);
+
+/// A querier with two permits, over three series.
+struct SlowQuerier {
+    routes: Router,
+    queries: Arc<Queries>,
+    reads: Arc<SlowReads>,
+}
+
+impl SlowQuerier {
+    fn new() -> Self {
+        let reads = Arc::<SlowReads>::default();
+        let mut memory = Memory::new();
+        memory.slow = Some(Arc::clone(&reads));
+        let engine = EngineConfig { result_cache_bytes_max: 1 << 20, ..EngineConfig::default() };
+        let limits = QueryLimits { concurrency_max: 2, ..QueryLimits::default() };
+        let (routes, queries) = limited_routes(memory, Arc::default(), engine, limits);
+        Self { routes, queries, reads }
+    }
+
+    fn ask(&self, path: &str) -> JoinHandle<Value> {
+        self.ask_as(Request::builder(), path)
+    }
+
+    /// Sends a request, whose task returns the first sample of the answer, or null.
+    fn ask_as(&self, request: Builder, path: &str) -> JoinHandle<Value> {
+        let request = request.uri(format!("/api/v1/{path}")).body(Body::empty()).expect("a sound request");
+        let routes = self.routes.clone();
+        tokio::spawn(async move {
+            let body: Value = serde_json::from_slice(&send(&routes, request).await.2).expect("JSON");
+            let series = &body["data"]["result"][0];
+            series.get("value").unwrap_or(&series["values"][0]).clone()
+        })
+    }
+
+    fn selects(&self) -> usize {
+        self.reads.selects.load(Ordering::SeqCst)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_waits_without_permits_and_sees_what_changed_before_it_asked() {
+    for (deleted, count, selects) in [(0, "3", 1), (1, "2", 2)] {
+        let querier = SlowQuerier::new();
+        let first = querier.ask(GRAPH);
+        sleep(MOMENT).await;
+        querier.reads.deleted.store(deleted, Ordering::SeqCst);
+        let crowd = [(); 20].map(|()| querier.ask(GRAPH));
+        sleep(MOMENT).await;
+        assert_eq!(querier.ask("query?query=vector(7)").await.unwrap()[1], "7");
+        assert!(!first.is_finished());
+        assert!(join_all(crowd).await.into_iter().all(|sample| sample.unwrap()[1] == count));
+        assert_eq!(first.await.unwrap()[1], "3");
+        assert_eq!((querier.selects(), querier.queries.engine().memory().used()), (selects, 0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refresh_adopts_the_work_that_it_cancelled() {
+    for path in [GRAPH, INSTANT] {
+        let querier = SlowQuerier::new();
+        for _ in 0..3 {
+            let open = querier.ask(path);
+            sleep(MOMENT).await;
+            open.abort();
+            sleep(MOMENT).await;
+        }
+        assert_eq!(querier.ask(path).await.unwrap()[1], "3");
+        assert_eq!(querier.selects(), 1, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_nobody_adopts_ends_after_a_second() {
+    let querier = SlowQuerier::new();
+    let open = querier.ask(GRAPH);
+    sleep(MOMENT).await;
+    open.abort();
+    for active in [1, 1, 0] {
+        sleep(MOMENT).await;
+        assert_eq!(querier.queries.active(&Caller::UNRESTRICTED).len(), active);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_deadline_limit_or_cancelling_of_one_caller_fails_no_other() {
+    for path in [GRAPH, INSTANT] {
+        for own in ["&timeout=2s", "&max_series=1", ""] {
+            let querier = SlowQuerier::new();
+            let [first, second] = [own, ""].map(|own| querier.ask(&format!("{path}{own}")));
+            sleep(MOMENT).await;
+            assert!(!own.is_empty() || querier.queries.cancel(&Caller::UNRESTRICTED, 1));
+            assert_eq!(first.await.unwrap(), Value::Null, "{path}{own}");
+            assert_eq!(second.await.unwrap()[1], "3", "{path}{own}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nobody_waits_for_a_graph_that_will_not_be_cached() {
+    let querier = SlowQuerier::new();
+    let began = Instant::now();
+    join_all([(); 2].map(|()| querier.ask(&GRAPH.replace("(up)", "(up@end())")))).await;
+    assert_eq!((began.elapsed().as_secs(), querier.selects()), (3, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_max_age_an_answer_serves_that_long_with_its_own_time() {
+    let querier = SlowQuerier::new();
+    let ask_at = |time| querier.ask(&format!("{INSTANT}&time={time}"));
+    assert!(join_all([998, 999].map(ask_at)).await.into_iter().all(|sample| sample.unwrap()[0] == 998));
+    for time in [998, 1001] {
+        sleep(Duration::from_secs(6)).await;
+        assert_eq!(ask_at(1001).await.unwrap()[0], time);
+    }
+    assert_eq!(querier.selects(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_equal_queries_for_the_present_get_a_recent_answer() {
+    let querier = SlowQuerier::new();
+    let others = [
+        "",
+        "&time=900",
+        "&nocache=1",
+        "&stats=true",
+        "&clusters=eu",
+        "&lookback_delta=1m",
+        "&partial_response=true",
+    ];
+    for other in others {
+        querier.ask(&format!("{INSTANT}{other}")).await.unwrap();
+    }
+    querier.ask("query?query=count(up)").await.unwrap();
+    for _ in 0..2 {
+        querier.ask_as(Request::builder().header("FromAlert", "true"), INSTANT).await.unwrap();
+    }
+    assert_eq!(querier.selects(), others.len() + 3);
+    for (job, count) in [("a", "2"), ("b", "1")] {
+        let scope = TenantScope::from_values("job", [job.to_owned()].into()).unwrap();
+        let request = Request::builder().extension(Caller::for_rule("team", scope, None));
+        assert_eq!(querier.ask_as(request, INSTANT).await.unwrap()[1], count);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partial_answer_is_not_shared() {
+    let querier = SlowQuerier::new();
+    querier.reads.warnings.write().push("partial result".to_owned());
+    join_all([INSTANT; 2].map(|path| querier.ask(path))).await;
+    querier.ask(INSTANT).await.unwrap();
+    assert_eq!(querier.selects(), 3);
+}

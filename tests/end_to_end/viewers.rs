@@ -1,0 +1,123 @@
+//! Many viewers: their large queries take turns, and an operator can see whose they are and block them.
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use crate::clusters::{start_cluster, start_global_with};
+use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
+
+const BLOCKS: &str = "/api/v1/admin/blocked_queries";
+const LARGE_READS: &str = "norn_querier_large_reads_total";
+
+/// Returns a client that sends Grafana's headers for a panel of the dashboard `shop`.
+pub(crate) fn view_panel(norn: &NornProcess, panel: &str) -> ApiClient {
+    let headers = [("x-dashboard-uid", "shop"), ("x-panel-id", panel), ("x-grafana-user", "<b>zoë")]
+        .map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("a value")));
+    let client = reqwest::Client::builder().default_headers(headers.into_iter().collect()).build();
+    ApiClient::over(norn.api().url(), client.expect("a client"))
+}
+
+async fn write_pods(norn: &NornProcess) {
+    let pods = (0..2100).map(|pod| series("pods", &[("pod", &pod.to_string())], vec![(now_ms(), 1.0)]));
+    RemoteWriter::new(&norn.address).write(&pods.collect::<Vec<_>>()).await.expect("acknowledged");
+}
+
+async fn find_origin(norn: &NornProcess, origin: &Value) -> Value {
+    until("the origin's cost", async || {
+        let costs = norn.api().data("/api/v1/status/top_queries", &[("by", "origin")]).await?;
+        let cost = costs.as_array().into_iter().flatten().find(|cost| cost["origin"] == *origin);
+        cost.cloned().ok_or_else(|| costs.to_string())
+    })
+    .await
+}
+
+pub(crate) async fn wait_for_status(api: &ApiClient, expected: u16) {
+    until("the status of a query", async || {
+        let (status, text) = api.ask("/api/v1/query", &[("query", "1")]).await?;
+        if status == expected { Ok(()) } else { Err(text) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn only_large_queries_of_people_take_turns() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let rules = "groups: [{name: all, interval: 1s, rules: [{record: total, expr: sum(pods)}]}]";
+    std::fs::write(dir.path().join("rules.yml"), rules).expect("a file");
+    std::fs::write(dir.path().join("norn.yml"), "rule_files: [rules.yml]").expect("a file");
+    let flags = ["--config.file=norn.yml", "--query.max-large-concurrency=1"];
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    let api = norn.api();
+    write_pods(&norn).await;
+    let check = async |query: &str, pushdown: &str, expected: &str| {
+        let data = api
+            .data("/api/v1/query", &[("query", query), ("pushdown", pushdown), ("partial_response", "true")])
+            .await?;
+        if data["result"][0]["value"][1] == expected { Ok(()) } else { Err(data.to_string()) }
+    };
+    until("the rule's result", async || check("total", "", "2100").await).await;
+    assert_eq!(check("sum(pods{pod=~'1.'})", "", "10").await, Ok(()));
+    assert_eq!(api.own_metric(LARGE_READS).await, 0);
+    let crowd = ["true", "false"].repeat(4).into_iter().map(|pushdown| check("sum(pods)", pushdown, "2100"));
+    assert_eq!(join_all(crowd).await, vec![Ok(()); 8]);
+    assert!(api.own_metric(LARGE_READS).await >= 8);
+    let costs = api.data("/api/v1/status/top_queries", &[("by", "origin")]).await.expect("a list");
+    assert!(
+        costs[0]["origin"]["ruleGroup"].as_str().is_some_and(|group| group.ends_with("rules.yml;all")),
+        "{costs}"
+    );
+}
+
+#[tokio::test]
+async fn a_panel_is_logged_and_blocked_by_its_name() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config =
+        "global: {query_log_file: queries.log}\nnorn: {blocked_queries: [{dashboard: shop, panel: 1}]}";
+    std::fs::write(dir.path().join("norn.yml"), config).expect("a file");
+    let flags = ["--config.file=norn.yml", "--web.enable-admin-api"];
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    let api = norn.api();
+    crate::backfill::await_level(&api).await;
+    for (action, panel, statuses) in [
+        ("", "2", [400, 400, 200]),
+        ("", "", [400, 400, 400]),
+        ("/remove", "", [400, 400, 200]),
+        ("/remove", "2", [400, 200, 200]),
+    ] {
+        let response =
+            api.post(&format!("{BLOCKS}{action}"), &[("dashboard", "shop"), ("panel", panel)]).await;
+        assert_eq!(response.expect("an answer").0, 200);
+        for (panel, status) in ["1", "2", "3"].into_iter().zip(statuses) {
+            wait_for_status(&view_panel(&norn, panel), status).await;
+        }
+        wait_for_status(&api, 200).await;
+    }
+    let origin = json!({"dashboard": "shop", "panel": "3", "user": "<b>zoë"});
+    until("a line in the query log", async || {
+        let log = std::fs::read_to_string(dir.path().join("queries.log")).unwrap_or_default();
+        log.contains(&origin.to_string()).then_some(()).ok_or(log)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_cluster_lists_who_asks_through_a_hub() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (cluster, address) = start_cluster(dir.path(), "eu", "").await;
+    write_pods(&cluster).await;
+    let hub =
+        start_global_with(dir.path(), "hub", &[("eu", &address)], "", &["--web.enable-admin-api"]).await;
+    let [start, end] = [-60, 60].map(|offset| (now_ms() / 1000 + offset).to_string());
+    let graph = [("query", "sum(pods)"), ("start", &start), ("end", &end), ("step", "20")];
+    until("a graph", async || view_panel(&hub, "7").data("/api/v1/query_range", &graph).await).await;
+    let mut origin = json!({"dashboard": "shop", "panel": "7", "user": "<b>zoë"});
+    let at_hub = find_origin(&hub, &origin).await;
+    assert_eq!((&at_hub["range"]["stepMs"], &at_hub["users"]), (&json!(20_000), &json!(["<b>zoë"])));
+    origin["throughHub"] = true.into();
+    let at_cluster = find_origin(&cluster, &origin).await;
+    assert_eq!((&at_cluster["query"], &at_cluster["range"]), (&at_hub["query"], &at_hub["range"]));
+    assert!(at_cluster["samplesRead"].as_u64() >= Some(2100), "{at_cluster}");
+    assert!(cluster.api().own_metric(LARGE_READS).await > 0);
+    let (status, text) = hub.api().post(BLOCKS, &[("dashboard", "shop")]).await.expect("an answer");
+    assert!(status == 400 && text.contains(r#"in its file: {\"dashboard\":\"shop\"}"#), "{text}");
+}
