@@ -316,9 +316,24 @@ export interface TsdbStatus {
   seriesCountByLabelValuePair: Count[];
 }
 
-export interface ActiveQuery {
-  id: number;
+/** Who says that they sent a query. */
+export interface QueryOrigin {
+  dashboard?: string;
+  panel?: string;
+  user?: string;
+  ruleGroup?: string;
+  throughHub?: boolean;
+}
+
+export interface AskedQuery {
   query: string;
+  /** The step of an instant query is 0. Queriers before 0.7.0 send neither range nor origin. */
+  range?: { start: string; end: string; stepMs: number };
+  origin?: QueryOrigin;
+}
+
+export interface ActiveQuery extends AskedQuery {
+  id: number;
   state: 'waiting' | 'running';
   startTime: string;
   durationSeconds: number;
@@ -326,8 +341,9 @@ export interface ActiveQuery {
   memoryBytes: number;
 }
 
-export interface QueryCost {
-  query: string;
+/** The cost of a group of queries, with the slowest of them. */
+export interface QueryCost extends AskedQuery {
+  users?: string[];
   count: number;
   failed: number;
   evaluationSeconds: number;

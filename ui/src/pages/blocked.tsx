@@ -6,7 +6,7 @@ import { useState } from 'react';
 
 import { ask } from '../api';
 import { useCaller } from '../caller';
-import { Card, type Column, DataTable, Fault, Long } from '../parts';
+import { Card, type Column, DataTable, Fault, Long, Yaml } from '../parts';
 
 const PATH = 'status/blocked_queries';
 const EVERY_MS = 10_000;
@@ -20,6 +20,21 @@ interface Block {
   reason: string;
   includeRules: boolean;
   tenant?: string;
+  dashboard?: string;
+  panel?: string;
+}
+
+/** What the form begins with. An empty query stands for all of a dashboard or panel. */
+export interface BlockTarget {
+  query: string;
+  dashboard?: string;
+  panel?: string;
+}
+
+/** Returns a block as lines of the configuration. Texts are quoted as in JSON, which is YAML too. */
+function writeLines(entry: Record<string, string | boolean>): string {
+  const keys = Object.entries(entry).filter(([, value]) => value).map(([key, value]) => `${key}: ${JSON.stringify(value)}`);
+  return `norn:\n  blocked_queries:\n    - ${keys.join('\n      ')}`;
 }
 
 /** Returns the blocks; undefined until they are known, and for a caller that may not see them. */
@@ -27,31 +42,37 @@ export function useBlocks() {
   const caller = useCaller();
   return useQuery({
     queryKey: [PATH],
-    queryFn: ({ signal }) => ask<{ changeable: boolean; blocks: Block[] }>(PATH, {}, { signal }),
+    queryFn: ({ signal }) => ask<{ changeable: boolean; hasState: boolean; blocks: Block[] }>(PATH, {}, { signal }),
     enabled: caller?.admin === true,
     refetchInterval: EVERY_MS,
   }).data?.data;
 }
 
-export function BlockForm({ query, isChangeable, onClose }: { query: string; isChangeable: boolean; onClose: () => void }) {
+export function BlockForm({ target, isChangeable, hasState, onClose }: { target: BlockTarget; isChangeable: boolean; hasState: boolean; onClose: () => void }) {
+  const { query } = target;
   const client = useQueryClient();
   const isCut = new TextEncoder().encode(query).length >= CUT_BYTES;
   const [pattern, setPattern] = useState(isCut ? `${query.trimStart().replace(/[\\.+*?()|[\]{}^$]/g, '\\$&')}.*` : query);
   const [isRegex, setIsRegex] = useState(isCut);
   const [includesRules, setIncludesRules] = useState(false);
   const [reason, setReason] = useState('');
+  const [dashboard, setDashboard] = useState(target.dashboard ?? '');
+  const [panel, setPanel] = useState(target.panel ?? '');
+  const otherWay = hasState ? 'This needs --web.enable-admin-api; or add these lines to the file, and reload' : 'This hub keeps no state: add these lines to its file, and reload';
   const block = useMutation({
-    mutationFn: () => ask('admin/blocked_queries', { pattern, regex: String(isRegex), include_rules: String(includesRules), reason }, { method: 'POST' }),
+    mutationFn: () => ask('admin/blocked_queries', { pattern, dashboard, panel, regex: String(isRegex), include_rules: String(includesRules), reason }, { method: 'POST' }),
     onSuccess: async () => {
       await client.invalidateQueries({ queryKey: [PATH] });
       onClose();
     },
   });
   return (
-    <Card title="Block a query" aside={isChangeable ? 'All queriers of this cluster will refuse it' : 'This needs --web.enable-admin-api; or list the query in norn.blocked_queries'}>
+    <Card title="Block a query" aside={isChangeable ? 'All queriers of this cluster will refuse it' : otherWay}>
       {block.error && <Fault error={block.error} title="The query was not blocked" />}
       <div className="toolbar">
-        <Textarea className="grow" label="Query" value={pattern} onChange={(e) => setPattern(e.currentTarget.value)} />
+        <Textarea className="grow" label="Query" placeholder="any of the dashboard" value={pattern} onChange={(e) => setPattern(e.currentTarget.value)} />
+        <TextInput label="Dashboard" placeholder="any" value={dashboard} onChange={(e) => setDashboard(e.currentTarget.value)} />
+        <TextInput label="Panel" placeholder="any" value={panel} onChange={(e) => setPanel(e.currentTarget.value)} />
         <TextInput className="grow" autoFocus label="Reason" placeholder="what its sender is told" value={reason} onChange={(e) => setReason(e.currentTarget.value)} />
       </div>
       <div className="toolbar">
@@ -60,6 +81,7 @@ export function BlockForm({ query, isChangeable, onClose }: { query: string; isC
         <Button disabled={!isChangeable} loading={block.isPending} onClick={() => block.mutate()}>Block</Button>
         <Button variant="default" onClick={onClose}>Close</Button>
       </div>
+      {!isChangeable && <Yaml label="Lines for the file" of={writeLines({ pattern, regex: isRegex, dashboard, panel, include_rules: includesRules, reason })} />}
     </Card>
   );
 }
@@ -67,19 +89,20 @@ export function BlockForm({ query, isChangeable, onClose }: { query: string; isC
 export function BlockedQueries({ blocks }: { blocks: Block[] }) {
   const client = useQueryClient();
   const unblock = useMutation({
-    mutationFn: (pattern: string) => ask('admin/blocked_queries/remove', { pattern }, { method: 'POST' }),
+    mutationFn: ({ pattern, dashboard = '', panel = '' }: Block) => ask('admin/blocked_queries/remove', { pattern, dashboard, panel }, { method: 'POST' }),
     onSettled: () => client.invalidateQueries({ queryKey: [PATH] }),
   });
   const columns: Column<Block>[] = [
-    { title: 'Query', cell: (block) => <span className="mono"><Long text={block.pattern} /></span> },
+    { title: 'Query', cell: (block) => <span className="mono"><Long text={block.pattern || 'any'} /></span> },
     { title: 'Matched as', cell: (block) => (block.regex ? 'regular expression' : 'text') },
     { title: 'Applies to', cell: (block) => `${block.includeRules ? 'queries and rules' : 'queries'}${block.tenant ? ` of ${block.tenant}` : ''}` },
+    { title: 'Dashboard', cell: (block) => `${block.dashboard ?? 'any'}${block.panel ? `, panel ${block.panel}` : ''}` },
     { title: 'Reason', cell: (block) => block.reason },
     {
       title: 'Actions',
       cell: (block) =>
         block.source === 'config' ? 'in norn.blocked_queries' : (
-          <Button size="compact-sm" variant="default" onClick={() => unblock.mutate(block.pattern)}>Unblock</Button>
+          <Button size="compact-sm" variant="default" onClick={() => unblock.mutate(block)}>Unblock</Button>
         ),
     },
   ];

@@ -5,10 +5,10 @@ import { useMutation, useQueryClient } from '@tanstack/react-query';
 import { type ReactNode, useState } from 'react';
 import { Link } from 'react-router';
 
-import { type ActiveQuery, ask, type QueryCost, useApi } from '../api';
-import { ago, bytes, count, seconds } from '../format';
+import { type ActiveQuery, ask, type AskedQuery, type QueryCost, useApi } from '../api';
+import { ago, bytes, count, duration, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, Fault, Long, Page, Pill, Stats } from '../parts';
-import { BlockedQueries, BlockForm, useBlocks } from './blocked';
+import { BlockedQueries, BlockForm, type BlockTarget, useBlocks } from './blocked';
 
 const EVERY_MS = 1000;
 const COSTS_EVERY_MS = 10_000;
@@ -21,11 +21,12 @@ export default function QueriesPage() {
     onSettled: () => client.invalidateQueries({ queryKey: ['status/active_queries'] }),
   });
   const blocked = useBlocks();
-  const [toBlock, setToBlock] = useState<string | null>(null);
-  const blockButton = (query: string) =>
-    blocked && <Button size="compact-sm" variant="default" onClick={() => setToBlock(query)}>Block…</Button>;
+  const [toBlock, setToBlock] = useState<BlockTarget | null>(null);
+  const blockButton = ({ origin }: AskedQuery, target: BlockTarget) =>
+    blocked && (origin?.throughHub ? 'block it at the hub' : <Button size="compact-sm" variant="default" onClick={() => setToBlock(target)}>Block…</Button>);
   const columns: Column<ActiveQuery>[] = [
     { title: 'Query', cell: (query) => <span className="mono"><Long text={query.query} /></span> },
+    { title: 'From', cell: (query) => describeOrigin(query) },
     { title: 'State', cell: (query) => <Pill tone={query.state === 'running' ? 'good' : 'warn'}>{query.state}</Pill>, sort: (query) => query.state },
     { title: 'Duration', isNumber: true, cell: (query) => seconds(query.durationSeconds), sort: (query) => query.durationSeconds },
     { title: 'Samples read', isNumber: true, cell: (query) => count(query.samplesRead), sort: (query) => query.samplesRead },
@@ -37,7 +38,7 @@ export default function QueriesPage() {
           <Button size="compact-sm" variant="default" onClick={() => cancel.mutate(query.id)} aria-label={`Cancel query ${query.id}`}>
             Cancel
           </Button>{' '}
-          {blockButton(query.query)}
+          {blockButton(query, { query: query.query })}
         </>
       ),
     },
@@ -46,7 +47,7 @@ export default function QueriesPage() {
     <Page title="Query activity" aside={<span className="aside">of this querier</span>}>
       {cancel.error && <Fault error={cancel.error} title="The query was not cancelled" />}
       <div role="status" aria-live="polite" className="visually-hidden">{cancel.isSuccess ? 'The query was cancelled.' : ''}</div>
-      {blocked && toBlock !== null && <BlockForm key={toBlock} query={toBlock} isChangeable={blocked.changeable} onClose={() => setToBlock(null)} />}
+      {blocked && toBlock !== null && <BlockForm key={JSON.stringify(toBlock)} target={toBlock} isChangeable={blocked.changeable} hasState={blocked.hasState} onClose={() => setToBlock(null)} />}
       <Answered of={active}>
         {(queries) => (
           <>
@@ -70,17 +71,40 @@ export default function QueriesPage() {
         )}
       </Answered>
       {blocked && blocked.blocks.length > 0 && <BlockedQueries blocks={blocked.blocks} />}
-      <Costs action={blocked && blockButton} />
+      <Costs by="origin" action={blocked && ((cost) => blockButton(cost, cost.origin?.dashboard ? { ...cost.origin, query: '' } : { query: cost.query }))} />
+      <Costs by="query" action={blocked && ((cost) => blockButton(cost, { query: cost.query }))} />
     </Page>
   );
 }
 
+function describeOrigin({ origin = {} }: AskedQuery, users = [origin.user]): string {
+  const { dashboard, panel, ruleGroup, throughHub } = origin;
+  const names = [dashboard && `dashboard ${dashboard}`, panel && `panel ${panel}`, ruleGroup && `rule group ${ruleGroup}`, ...users];
+  return [...names, throughHub && 'through a hub'].filter(Boolean).join(', ');
+}
+
+/** Returns the link that explains a query at its own times. An instant query becomes a range with one step. */
+function explainLink({ query, range }: AskedQuery): string {
+  const params = new URLSearchParams({ 'g0.expr': query, 'g0.tab': 'explain' });
+  if (range) {
+    params.set('g0.end_input', range.end.replace('Z', ''));
+    params.set('g0.range_input', duration(Date.parse(range.end) - Date.parse(range.start) || 1));
+    params.set('g0.step_input', String(range.stepMs / 1000 || 1));
+  }
+  return `/query?${params}`;
+}
+
 /** The queries that ended lately, the dearest first: each leads to where its time goes. */
-function Costs({ action }: { action: ((query: string) => ReactNode) | undefined }) {
-  const costs = useApi<QueryCost[]>('status/top_queries', {}, COSTS_EVERY_MS);
-  const explain = (query: string) => `/query?${new URLSearchParams({ 'g0.expr': query, 'g0.tab': 'explain' })}`;
+function Costs({ by, action }: { by: 'origin' | 'query'; action: ((cost: QueryCost) => ReactNode) | undefined }) {
+  const costs = useApi<QueryCost[]>('status/top_queries', { by }, COSTS_EVERY_MS);
+  const isByOrigin = by === 'origin';
+  const query: Column<QueryCost> = {
+    title: isByOrigin ? 'Slowest query' : 'Query',
+    cell: (cost) => <Link className="mono" to={explainLink(cost)}>{cost.query}</Link>,
+  };
+  const from: Column<QueryCost> = { title: isByOrigin ? 'From' : 'Slowest from', cell: (cost) => describeOrigin(cost, isByOrigin ? cost.users : undefined) };
   const columns: Column<QueryCost>[] = [
-    { title: 'Query', cell: (cost) => <Link className="mono" to={explain(cost.query)}>{cost.query}</Link> },
+    ...(isByOrigin ? [from, query] : [query, from]),
     { title: 'Count', isNumber: true, cell: (cost) => count(cost.count), sort: (cost) => cost.count },
     { title: 'Failed', isNumber: true, cell: (cost) => count(cost.failed), sort: (cost) => cost.failed },
     { title: 'Total', isNumber: true, cell: (cost) => seconds(cost.evaluationSeconds), sort: (cost) => cost.evaluationSeconds },
@@ -90,15 +114,16 @@ function Costs({ action }: { action: ((query: string) => ReactNode) | undefined 
     { title: 'Memory', isNumber: true, cell: (cost) => bytes(cost.peakMemoryBytes), sort: (cost) => cost.peakMemoryBytes },
     { title: 'Last', cell: (cost) => ago(cost.lastTime), sort: (cost) => cost.lastTime },
   ];
-  if (action) columns.push({ title: 'Actions', cell: (cost) => action(cost.query) });
+  if (action) columns.push({ title: 'Actions', cell: (cost) => action(cost) });
+  if (isByOrigin && !costs.data?.data.length) return null;
   return (
     <Answered of={costs}>
       {(all) => (
-        <Card title="By cost" aside="The last 10,000 of this querier; click one to see where its time goes">
+        <Card title={isByOrigin ? 'By panel and rule group' : 'By cost'} aside="The last 10,000 of this querier; click one to see where its time goes">
           {all.length === 0 ? (
             <Empty title="No finished queries yet" />
           ) : (
-            <DataTable label="Queries by cost" rows={all} columns={columns} id={(cost) => cost.query} />
+            <DataTable label={isByOrigin ? 'Panels and rule groups by cost' : 'Queries by cost'} rows={all} columns={columns} id={(cost) => (isByOrigin ? describeOrigin(cost, []) : cost.query)} />
           )}
         </Card>
       )}
