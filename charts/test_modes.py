@@ -83,6 +83,12 @@ class Additions(unittest.TestCase):
         for flag, value in flags.items():
             self.assertEqual([arg for arg in args if arg.startswith(f"--{flag}=")], [f"--{flag}={value}"])
 
+    def test_the_data_source_shares_answers_unless_that_is_turned_off(self) -> None:
+        for values, expected in [({}, "partial_response=true&max_age=10s"), ({"maxAge": ""}, "partial_response=true")]:
+            release = Release(BUCKET, {"metaMonitoring": {"dataSource": {"enabled": True, **values}}})
+            [source] = release.file("norn-data-source.yaml", "norn-data-source")["datasources"]
+            self.assertEqual(source["jsonData"]["customQueryParameters"], expected)
+
     def test_whatever_leads_to_a_querier_follows_its_path(self) -> None:
         monitoring = {"dataSource": {"enabled": True}}
         values = {"querier": {"extraArgs": {"web.external-url": "https://a/ui/"}}, "ingress": {"enabled": True}}

@@ -50,7 +50,8 @@ kube-prometheus-stack:
         url: http://norn:9090
         # Keep it equal to norn.scrapeInterval: Grafana derives the ranges of rates from it.
         defaultDatasourceScrapeInterval: 30s
-        customQueryParameters: partial_response=true
+        # With max_age, viewers share the answers to instant queries for that long. Leave it out to turn that off.
+        customQueryParameters: partial_response=true&max_age=10s
         extraJsonData: {prometheusType: Prometheus, prometheusVersion: 3.5.0}
         alertmanager: {url: "http://norn:9090"}
 

@@ -359,8 +359,9 @@ metaMonitoring:
   # Norn serves the runbooks itself: set runbookUrl to its URL in a browser, followed by /runbooks
   prometheusRule: {enabled: false, labels: {}, runbookUrl: ""}
   dashboards: {enabled: false, labels: {grafana_dashboard: "1"}, annotations: {}}
-  # A data source for Grafana's sidecar, which asks for partial results while a cluster is away; it has no credentials
-  dataSource: {enabled: false, labels: {grafana_datasource: "1"}}
+  # A data source for Grafana's sidecar, which asks for partial results while a cluster is away; it has no credentials.
+  # Viewers share the answers to instant queries for maxAge; "" turns that off
+  dataSource: {enabled: false, maxAge: 10s, labels: {grafana_datasource: "1"}}
 
 recovery:
   # -- Found a new cluster on the blocks and logs that a lost one left in the bucket. Its Job fails while a cluster runs there

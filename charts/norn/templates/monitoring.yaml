@@ -93,7 +93,7 @@ data:
           httpMethod: POST
           prometheusType: Prometheus
           prometheusVersion: 3.5.0
-          customQueryParameters: partial_response=true
+          customQueryParameters: partial_response=true{{ with .maxAge }}&max_age={{ . }}{{ end }}
 {{- end }}
 {{- end }}
 {{- with .Values.metaMonitoring.dashboards }}
