@@ -10,6 +10,7 @@ use tests::pki::TestAuthority;
 
 use crate::fault::{BUCKET, PROMETHEUS_PAIR, ROLES, Site};
 use crate::harness::{CACHE_ALL_GRAPHS, free_ports};
+use crate::starts::GLOBAL_SUM;
 
 /// The Prometheus that gives the reference answers at the end.
 pub(crate) const REFERENCE: &str = "reference";
@@ -242,7 +243,7 @@ fn replica_file(name: &str, addresses: [&SiteAddresses; 2]) -> Value {
     })
 }
 
-/// No rule names a cluster. Each has a group of its own, so that both rulers get some.
+/// No rule names a cluster. Most have a group of their own, so that both rulers get some.
 fn rule_file() -> Value {
     let mut rules = vec![
         json!({"alert": "Watchdog", "expr": "vector(1)"}),
@@ -261,7 +262,20 @@ fn rule_file() -> Value {
         );
     }
     let group = |(index, rule)| json!({"name": format!("group-{index}"), "rules": [rule]});
-    json!({"groups": rules.into_iter().enumerate().map(group).collect::<Vec<Value>>()})
+    let mut groups: Vec<Value> = rules.into_iter().enumerate().map(group).collect();
+    groups.push(global_group());
+    json!({"groups": groups})
+}
+
+/// Returns rules whose results change if a cluster is silently left out.
+fn global_group() -> Value {
+    let labels = json!({"job": "{{ $externalLabels.cluster }}"});
+    json!({"name": "global", "scope": "all", "rules": [
+        {"alert": "BothClusters", "expr": format!("{GLOBAL_SUM} == {}", Site::total_weight()), "labels": labels},
+        {"record": "fleet:total_weight", "expr": GLOBAL_SUM},
+        // Without any result while the other cluster is away, the group would raise the alarm of an outage here.
+        {"record": "fleet:one", "expr": "vector(1)"},
+    ]})
 }
 
 fn alertmanager_file(receivers: &str) -> Value {

@@ -73,6 +73,10 @@ impl Site {
         }
     }
 
+    pub(crate) fn total_weight() -> f64 {
+        Self::BOTH.map(Self::weight).iter().sum()
+    }
+
     /// Returns whether the processes of a role are Norn's.
     pub(crate) fn runs_norn_as(self, role: &str) -> bool {
         (self, role) != (Self::Us, "alertmanager")

@@ -83,15 +83,19 @@ async fn run_steps(fleet: &Fleet, steps: &[Step], seed: u64) -> Vec<String> {
     let mut judged_ms = 0;
     let mut random = RandomNumbers::new(seed);
     for step in steps {
-        let wrong_sum = RefCell::default();
+        let sums = RefCell::default();
         let record = tokio::select! {
             record = step::run(fleet, step, judged_ms, &mut random) => record,
-            never = starts::watch_sums(fleet, step, &wrong_sum) => match never {},
+            never = starts::watch_sums(fleet, step, &sums) => match never {},
         };
         judged_ms = record.ended_ms;
         tell(format_args!("{} {step}: {}", clock(record.began_ms), promise::summary(&record)));
         report(record.began_ms, &step.to_string(), promise::judge(step, &record));
-        report(record.began_ms, &step.to_string(), Vec::from_iter(wrong_sum.take()));
+        let starts::GlobalSums { right, first_wrong } = sums.take();
+        if right > 0 {
+            tell(format_args!("{right} global sums were right"));
+        }
+        report(record.began_ms, &step.to_string(), Vec::from_iter(first_wrong));
         if record.recovery.is_err() {
             return violations;
         }

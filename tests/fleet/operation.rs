@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use crate::fault::Site;
 use crate::fleet::Fleet;
-use crate::harness::now_ms;
+use crate::harness::{now_ms, tell};
 use crate::promise::PROMISE_MS;
 
 pub(crate) use labels::ADDED_LABEL;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How requests and commands say that the cluster is unavailable for now, as it can be on a busy machine.
+const UNAVAILABLE_TEXTS: [&str; 3] = [": 503 ", "its control group has no leader", "no ingester answered"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum OperationKind {
@@ -110,6 +112,21 @@ async fn wait_for<T>(what: &str, mut look: impl AsyncFnMut() -> Result<T, String
             result => return result.map_err(|reason| format!("waited three minutes for {what}: {reason}")),
         }
     }
+}
+
+/// Repeats a request or a command while the cluster is unavailable, as an operator would. Any other error is final.
+async fn retry_unavailable<T>(
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> Result<T, String>,
+) -> Result<T, String> {
+    let outcome = wait_for(what, async || match attempt().await {
+        Err(reason) if UNAVAILABLE_TEXTS.iter().any(|text| reason.contains(text)) => {
+            tell(format_args!("retrying {what}: {reason}"));
+            Err(reason)
+        }
+        outcome => Ok(outcome),
+    });
+    outcome.await?
 }
 
 fn expect_equal<T: PartialEq + fmt::Debug>(what: &str, found: &T, expected: &T) -> Result<(), String> {

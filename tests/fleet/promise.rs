@@ -167,7 +167,7 @@ fn false_resolution(step: &Step, at: &SiteRecord) -> Option<String> {
 /// Returns the names and `id`s of the alerts whose condition holds.
 fn true_alerts(probes: &[Probe]) -> impl Iterator<Item = (&str, &str)> {
     let steady = STEADY_IDS.into_iter().flat_map(|id| [("SteadyErrors", id), ("BudgetBurn", id)]);
-    steady.chain(probes.iter().map(|probe| ("Probe", probe.id.as_str())))
+    steady.chain([("BothClusters", "")]).chain(probes.iter().map(|probe| ("Probe", probe.id.as_str())))
 }
 
 fn probes_during<'a>(record: &StepRecord, at: &'a SiteRecord) -> impl Iterator<Item = &'a Probe> {

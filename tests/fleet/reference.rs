@@ -37,6 +37,7 @@ pub(crate) async fn compare(fleet: &Fleet) -> Vec<String> {
             check_resets(fleet, site).await.err(),
             unsent_samples(&sent, &stored),
             rule_scope(fleet, site).await,
+            find_partial_sum(fleet, site).await,
         ];
         violations.extend(found.into_iter().flatten().map(|violation| format!("{site}: {violation}")));
         writer_to(&address)
@@ -127,6 +128,18 @@ async fn rule_scope(fleet: &Fleet, site: Site) -> Option<String> {
         let page = pages.iter().find(|page| page.label("job") == site.other().name())?;
         Some(format!("an alert of the other cluster was paged: {page:?}"))
     })
+}
+
+/// Checks that the global rule recorded only sums of both clusters, from the time at which both had samples.
+async fn find_partial_sum(fleet: &Fleet, site: Site) -> Option<String> {
+    let is_partial = |(_, value): &ResultSample| *value != Site::total_weight();
+    let stored = stored_samples(fleet, site, "fleet:total_weight").await;
+    let mut sums = stored.into_values().flatten().skip_while(is_partial);
+    if sums.next().is_none() {
+        return Some("the global rule never recorded the sum of both clusters".to_owned());
+    }
+    let (time_ms, value) = sums.find(is_partial)?;
+    Some(format!("the global rule recorded {value} at {}, not {}", clock(time_ms), Site::total_weight()))
 }
 
 /// Returns the acknowledged samples, and those of failed writes that were stored all the same.

@@ -8,16 +8,23 @@ use futures::future::join_all;
 
 use crate::fault::{Action, Part, Site};
 use crate::fleet::Fleet;
-use crate::harness::{RandomNumbers, clock, now_ms, tell};
+use crate::harness::{ApiClient, RandomNumbers, clock, now_ms, tell};
 use crate::schedule::Step;
 
 /// The time over which the starts are spread; it fits into a short step.
 const RESTART_DURATION: Duration = Duration::from_secs(18);
 /// Panels refresh too rarely to see a cluster that vanishes for seconds.
 const QUERY_PAUSE: Duration = Duration::from_millis(250);
-/// A querier that waits for a leader must not keep the others from being asked.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-const GLOBAL_SUM: &str = "sum(last_over_time(fleet_weight[30m]))";
+/// A call that hangs must not keep its querier from being asked for the rest of the step.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const GLOBAL_SUM: &str = "sum(last_over_time(fleet_weight[30m]))";
+
+/// The successes without a warning of one step.
+#[derive(Default)]
+pub(crate) struct GlobalSums {
+    pub(crate) right: usize,
+    pub(crate) first_wrong: Option<String>,
+}
 
 /// Starts the processes that the step's restarts have killed.
 pub(crate) async fn start_in_any_order(fleet: &Fleet, step: &Step, random: &mut RandomNumbers) {
@@ -37,28 +44,31 @@ pub(crate) async fn start_in_any_order(fleet: &Fleet, step: &Step, random: &mut 
 }
 
 /// Asks all queriers for a sum over both clusters until it is dropped, if the step has a restart or cuts a querier off.
-/// Keeps the first success without a warning that is wrong.
-pub(crate) async fn watch_sums(fleet: &Fleet, step: &Step, wrong: &RefCell<Option<String>>) -> Infallible {
-    if !step
+pub(crate) async fn watch_sums(fleet: &Fleet, step: &Step, sums: &RefCell<GlobalSums>) -> Infallible {
+    if step
         .faults
         .iter()
         .any(|fault| fault.action == Action::Restart || matches!(fault.part, Part::IngesterLink(_)))
     {
-        return std::future::pending().await;
+        join_all(fleet.queriers().iter().map(|(name, api)| watch_querier(name, api, sums))).await;
     }
-    let truth: f64 = Site::BOTH.map(Site::weight).iter().sum();
-    let queriers = fleet.queriers();
-    loop {
-        let queries = queriers
-            .iter()
-            .map(|(_, api)| tokio::time::timeout(QUERY_TIMEOUT, api.instant(GLOBAL_SUM, None)));
-        for ((name, _), response) in queriers.iter().zip(join_all(queries).await) {
-            if let Ok(Ok(sums)) = response
-                && !sums.iter().map(|(_, sum)| *sum).eq([truth])
-            {
+    std::future::pending().await
+}
+
+/// Asks for strict and partial responses in turn, without end.
+async fn watch_querier(name: &str, api: &ApiClient, sums: &RefCell<GlobalSums>) {
+    let truth = Site::total_weight().to_string();
+    for is_partial in ["false", "true"].into_iter().cycle() {
+        let parameters = [("query", GLOBAL_SUM), ("partial_response", is_partial)];
+        if let Ok(Ok(data)) =
+            tokio::time::timeout(QUERY_TIMEOUT, api.data("/api/v1/query", &parameters)).await
+        {
+            if data["result"][0]["value"][1] == truth {
+                sums.borrow_mut().right += 1;
+            } else {
                 let text =
-                    format!("at {} {name} gave {sums:?} for {GLOBAL_SUM}, not {truth}", clock(now_ms()));
-                wrong.borrow_mut().get_or_insert(text);
+                    format!("at {} {name} gave {data} for {parameters:?}, not {truth}", clock(now_ms()));
+                sums.borrow_mut().first_wrong.get_or_insert(text);
             }
         }
         tokio::time::sleep(QUERY_PAUSE).await;

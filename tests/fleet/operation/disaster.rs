@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::wait_for;
+use super::{retry_unavailable, wait_for};
 use crate::configuration::SHIPPING_INTERVAL_MS;
 use crate::fault::Site;
 use crate::fleet::Fleet;
@@ -20,7 +20,7 @@ pub(super) async fn back_up(fleet: &Fleet, site: Site) -> Result<(), String> {
     let flag = |name: &String| format!("--cluster.address={}", fleet.listeners[name].grpc);
     let cluster = site.processes("ingester").iter().map(flag).collect::<Vec<String>>().join(" ");
     let line = format!("backup --objstore.config-file=bucket.yml {cluster} --to.dir={BACKUP_DIR}");
-    let printed = fleet.command(site, &line).await?;
+    let printed = retry_unavailable("the backup", async || fleet.command(site, &line).await).await?;
     let is_right = block_counts(&printed).is_some_and(|(all, copied)| all > 0 && (copied == all) == is_first);
     if !is_right {
         return Err(format!("the first backup copies all blocks, and a later one does not: {printed}"));

@@ -58,7 +58,7 @@ async fn check_counted_once(fleet: &Fleet, querier: &ApiClient) -> Result<(), St
     expect_equal(query, &found, &vec![(ResultLabels::new(), fleet.history.sums(&Site::BOTH))])?;
     let query = "sum(fleet_weight)";
     let found = wait_for(query, async || querier.instant(query, None).await).await?;
-    expect_equal(query, &found, &vec![(ResultLabels::new(), Site::BOTH.map(Site::weight).iter().sum())])
+    expect_equal(query, &found, &vec![(ResultLabels::new(), Site::total_weight())])
 }
 
 /// Waits until an alert that begins now is paged with this value of the label.

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{expect_equal, wait_for};
+use super::{expect_equal, retry_unavailable, wait_for};
 use crate::configuration::RETENTION;
 use crate::fault::Site;
 use crate::fleet::Fleet;
@@ -34,15 +34,28 @@ async fn set_retention(fleet: &Fleet, site: Site, retention: &str) {
 pub(super) async fn delete_and_cancel(fleet: &Fleet, site: Site) -> Result<(), String> {
     let queriers = &fleet.site(site).queriers;
     allow_missing(fleet, site, i64::MAX);
-    let response =
-        queriers[0].post("/api/v1/admin/tsdb/delete_series", &[("match[]", "fleet_history")]).await?;
-    expect_equal("the delete", &response, &(204, String::new()))?;
+    let mut attempts = 0;
+    retry_unavailable("the delete", async || {
+        attempts += 1;
+        match queriers[0].post("/api/v1/admin/tsdb/delete_series", &[("match[]", "fleet_history")]).await? {
+            (204, _) => Ok(()),
+            (status, text) => Err(format!("the delete failed: {status} {text}")),
+        }
+    })
+    .await?;
     let removed = wait_for_history(fleet, &[site.other()]).await;
     let listed = queriers[1].data("/api/v1/admin/tsdb/deletes", &[]).await?;
-    let undoable = listed.as_array().into_iter().flatten().find(|delete| delete["state"] == "undoable");
-    let id = undoable.and_then(|delete| delete["id"].as_str());
-    let id = id.ok_or_else(|| format!("no delete can be undone: {listed}"))?;
-    fleet.command(site, &format!("admin deletes cancel {id} --url={}", queriers[1].url())).await?;
+    let deletes = listed.as_array().ok_or("no list of deletes")?;
+    if deletes.len() > attempts || deletes.iter().all(|delete| delete["state"] != "undoable") {
+        return Err(format!(
+            "{attempts} attempts left too many deletes, or none that can be undone: {listed}"
+        ));
+    }
+    // An attempt that failed may be done in part, so it is cancelled too.
+    for id in deletes.iter().filter_map(|delete| delete["id"].as_str()) {
+        let line = format!("admin deletes cancel {id} --url={}", queriers[1].url());
+        retry_unavailable("the cancel", async || fleet.command(site, &line).await).await?;
+    }
     allow_missing(fleet, site, now_ms());
     removed?;
     let whole = vec![(ResultLabels::new(), fleet.history.sums(&Site::BOTH))];
