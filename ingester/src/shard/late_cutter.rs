@@ -109,6 +109,10 @@ impl LateCutter {
         full_disks: FullDiskTimer,
     ) -> Result<(), StepError> {
         let WindowCutter { replica, session, settings, .. } = &self.cutter;
+        let Ok(published) = session.known_state().map(|state| state.catalogue.published_late(replica.shard))
+        else {
+            return Ok(());
+        };
         let FillingProgress { samples, began, grew } = progress;
         let is_old = began.elapsed() >= Duration::from_millis(settings.block_duration_ms as u64 / AGE_PART);
         let is_done = samples >= QUIET_SAMPLES_MIN && grew.elapsed() >= QUIET;
@@ -120,7 +124,6 @@ impl LateCutter {
             return Ok(());
         }
         // After a recovery the log does not know the last cut, and the catalogue would ignore an earlier one.
-        let published = session.state().catalogue.published_late(replica.shard);
         let earliest_ms = published.map_or(TimestampMs::MIN, |late| late.last.cut_at_ms.saturating_add(1));
         let stamp_ms = replica.group.now_ms().await?.max(earliest_ms);
         replica.group.propose(ShardCommand::LateCut { stamp_ms }.encode()).await?;

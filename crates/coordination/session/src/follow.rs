@@ -7,8 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::{ClusterLevel, ControlCommand, ControlState, MemberRole};
-use tokio::sync::watch;
+use cluster::{ControlCommand, ControlState, MemberRole};
 use tonic::Status;
 use tracing::{debug, error, info, warn};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -30,11 +29,12 @@ const NEW_SOURCE_GRACE: Duration = Duration::from_secs(6);
 /// state. Cancel-safe: events are applied completely or not at all.
 pub(crate) async fn follow(session: &ClusterSession) -> SessionError {
     let mut source: Option<String> = None;
+    let mut needs_snapshot = false;
     loop {
         let candidates = session.client.candidates(&session.state());
         source = next_source(&session.config().name, candidates, source.as_deref());
         if let Some(address) = &source {
-            let Err(end) = follow_one(session, address).await;
+            let Err(end) = follow_one(session, address, &mut needs_snapshot).await;
             let reason = end.to_string();
             match end {
                 StateStreamError::Unreadable(_) => return SessionError::Unreadable(reason),
@@ -56,8 +56,13 @@ fn next_source(member: &str, candidates: Vec<String>, last: Option<&str>) -> Opt
     candidates.into_iter().min_by_key(|address| position(address).wrapping_sub(start))
 }
 
-async fn follow_one(session: &ClusterSession, address: &str) -> Result<Infallible, StateStreamError> {
-    let opened = tokio::time::timeout(OPEN_TIMEOUT, open(session, address)).await;
+async fn follow_one(
+    session: &ClusterSession,
+    address: &str,
+    needs_snapshot: &mut bool,
+) -> Result<Infallible, StateStreamError> {
+    let after_version = if *needs_snapshot { 0 } else { session.state().version };
+    let opened = tokio::time::timeout(OPEN_TIMEOUT, open(session, address, after_version)).await;
     let mut stream = opened.map_err(|_| broken("no answer in time"))??;
     let grace_end = Instant::now() + NEW_SOURCE_GRACE;
     loop {
@@ -79,7 +84,9 @@ async fn follow_one(session: &ClusterSession, address: &str) -> Result<Infallibl
                 return Err(leave_stale(session, address));
             }
         }
-        absorb(update, session.config().software.level, &session.state)?;
+        let outcome = absorb(update, session);
+        *needs_snapshot = outcome.is_err();
+        outcome?;
         session.freshness.note_copy(session.state().version);
         if session.source.borrow().as_deref() != Some(address) {
             info!(address, role = %session.config().role, "following the control state");
@@ -88,12 +95,16 @@ async fn follow_one(session: &ClusterSession, address: &str) -> Result<Infallibl
     }
 }
 
-async fn open(session: &ClusterSession, address: &str) -> Result<StateStream, StateStreamError> {
+async fn open(
+    session: &ClusterSession,
+    address: &str,
+    after_version: u64,
+) -> Result<StateStream, StateStreamError> {
     let channel = session.connector().channel(address).map_err(broken)?;
     // Scrapers are many, and read no blocks.
     match session.config().role {
         MemberRole::Scraper => StateStream::from_summaries(channel, SILENCE_MAX).await,
-        _ => StateStream::open(channel, session.state().version, SILENCE_MAX).await,
+        _ => StateStream::open(channel, after_version, SILENCE_MAX).await,
     }
 }
 
@@ -107,12 +118,9 @@ fn broken(reason: impl ToString) -> StateStreamError {
     StateStreamError::Broken(Status::unavailable(reason.to_string()))
 }
 
-fn absorb(
-    update: StateUpdate,
-    level: ClusterLevel,
-    state: &watch::Sender<Arc<ControlState>>,
-) -> Result<(), StateStreamError> {
-    let version = state.borrow().version;
+fn absorb(update: StateUpdate, session: &ClusterSession) -> Result<(), StateStreamError> {
+    let level = session.config().software.level;
+    let version = session.state().version;
     let next = match update {
         StateUpdate::Keepalive | StateUpdate::Stale => return Ok(()),
         StateUpdate::Snapshot(snapshot) => {
@@ -124,38 +132,33 @@ fn absorb(
             *snapshot
         }
         StateUpdate::Version(after) => {
-            let mut next = (**state.borrow()).clone();
+            let mut next = ControlState::clone(&session.state());
             next.version = after;
             next
         }
         StateUpdate::Command(after, _) if after <= version => return Ok(()),
         StateUpdate::Command(after, bytes) => {
             let command = ControlCommand::decode_at(&bytes, level)?;
-            return apply_command(command, after, state);
+            if after == version + 1 {
+                // In place unless somebody holds the state: with thousands of leases, a copy costs far more than a command.
+                session.change_state(|state| drop(Arc::make_mut(state).apply(command)));
+                return Ok(());
+            }
+            // Only a recovery skips versions. After a gap the last state stays, since an old one is true and an empty one is not.
+            let mut next = ControlState::clone(&session.state());
+            next.apply(command);
+            if next.version != after {
+                warn!(
+                    expected = next.version,
+                    got = after,
+                    "control stream has a gap; starting from a snapshot"
+                );
+                return Err(broken("gap in the stream"));
+            }
+            next
         }
     };
-    state.send_replace(Arc::new(next));
-    Ok(())
-}
-
-/// Changes the state in place unless somebody holds it: with thousands of leases, a copy costs far more than a command.
-fn apply_command(
-    command: ControlCommand,
-    after: u64,
-    state: &watch::Sender<Arc<ControlState>>,
-) -> Result<(), StateStreamError> {
-    let mut expected = after;
-    state.send_modify(|state| {
-        Arc::make_mut(state).apply(command);
-        expected = state.version;
-        if expected != after {
-            *state = Arc::default();
-        }
-    });
-    if expected != after {
-        warn!(expected, got = after, "control stream has a gap; starting from a snapshot");
-        return Err(broken("gap in the stream"));
-    }
+    session.change_state(|state| *state = Arc::new(next));
     Ok(())
 }
 
@@ -163,7 +166,24 @@ fn apply_command(
 mod tests {
     use std::collections::BTreeMap;
 
+    use cluster::ClusterSettings;
+
     use super::*;
+    use crate::membership::tests::create_session;
+
+    #[test]
+    fn a_known_state_outlasts_a_gap_in_its_stream() {
+        let session = create_session();
+        let command =
+            ControlCommand::Establish { settings: ClusterSettings::default(), ingesters: Vec::new() };
+        for (version, is_applied, known) in
+            [(2, false, None), (1, true, Some(1)), (3, false, Some(1)), (2, true, Some(2))]
+        {
+            let outcome = absorb(StateUpdate::Command(version, command.encode().into()), &session);
+            assert_eq!(outcome.is_ok(), is_applied, "{version}");
+            assert_eq!(session.known_state().ok().map(|state| state.version), known, "{version}");
+        }
+    }
 
     #[test]
     fn members_spread_over_the_ingesters_and_each_tries_all_in_turn() {

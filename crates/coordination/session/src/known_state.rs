@@ -4,6 +4,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use cluster::{ClusterSettings, ControlState, MemberRole};
 
@@ -38,10 +39,18 @@ impl ClusterSession {
     /// Returns the latest control state.
     ///
     /// # Errors
-    /// Before it has arrived, and while it is fetched again after a gap in its stream.
+    /// Before it has arrived. Once known, it stays so.
     pub fn known_state(&self) -> Result<KnownState, UnknownState> {
         let state = self.state();
         if state.settings.is_some() { Ok(KnownState(state)) } else { Err(UnknownState(self.config().role)) }
+    }
+
+    /// Changes the copy of the control state. Whoever sees the first known one also finds the membership.
+    pub(crate) fn change_state(&self, change: impl FnOnce(&mut Arc<ControlState>)) {
+        self.state.send_modify(|state| {
+            change(state);
+            self.is_known.store(state.settings.is_some(), Ordering::Release);
+        });
     }
 
     /// Waits until the control state is known. Cancel-safe.

@@ -1,6 +1,6 @@
 //! Membership: joining, renewing, and the copy of the control state.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -82,7 +82,7 @@ impl SessionConfig {
     }
 }
 
-/// A live membership.
+/// A live membership: the right to act. [`ClusterSession::membership`] gives none before the control state is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LiveMembership {
     /// Node id of this member.
@@ -108,6 +108,8 @@ pub struct ClusterSession {
     connector: Connector,
     pub(crate) client: ControlClient,
     pub(crate) state: watch::Sender<Arc<ControlState>>,
+    /// Whether `state` is known. It needs no lock, so a condition that is given the state may ask for the membership.
+    pub(crate) is_known: AtomicBool,
     pub(crate) freshness: StateFreshness,
     /// The address of the ingester from which the copy comes.
     pub(crate) source: watch::Sender<Option<String>>,
@@ -136,6 +138,7 @@ impl ClusterSession {
             connector,
             client,
             state,
+            is_known: AtomicBool::new(false),
             freshness: StateFreshness::default(),
             source: watch::Sender::default(),
             held: Mutex::new(None),
@@ -182,8 +185,8 @@ impl ClusterSession {
         dismissed.wait_for(|dismissed| *dismissed).await.expect("the sender lives as long as the session");
     }
 
-    /// Returns the latest control state, which is empty before the first contact. The server runs no request until then; a worker
-    /// waits for [`ClusterSession::wait_joined`], or uses [`ClusterSession::known_state`].
+    /// Returns the latest control state, which is empty before the first contact. Until then the server runs no request, and
+    /// there is no [`ClusterSession::membership`]. A worker that acts without one uses [`ClusterSession::known_state`].
     pub fn state(&self) -> Arc<ControlState> {
         self.state.borrow().clone()
     }
@@ -235,7 +238,7 @@ impl ClusterSession {
         (age > lease.max(STATE_AGE_MAX)).then_some(age)
     }
 
-    /// Returns the membership if it is certainly still valid, and the copy of the control state is recent enough to act on.
+    /// Returns the membership if it is certainly still valid, and the copy of the control state is known and recent enough to act on.
     pub fn membership(&self) -> Option<LiveMembership> {
         self.usable().filter(|(_, until)| Instant::now() < *until).map(|(membership, _)| membership)
     }
@@ -247,7 +250,7 @@ impl ClusterSession {
 
     /// Returns the membership, and until when this process may act under it.
     fn usable(&self) -> Option<(LiveMembership, Instant)> {
-        let held = (*self.held.lock())?;
+        let held = self.held.lock().filter(|_| self.is_known.load(Ordering::Acquire))?;
         let from = self.freshness.current_at().map_or(held.joined_at, |at| at.max(held.joined_at));
         Some((held.membership, from + held.lease.mul_f64(LEASE_USE)))
     }
@@ -484,5 +487,38 @@ impl ClusterSession {
     fn measure_age(&self) {
         let age = self.freshness.current_at().map_or(Duration::ZERO, |at| at.elapsed());
         self.metrics().state_age_seconds.set(age.as_secs() as i64);
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) fn create_session() -> Arc<ClusterSession> {
+        let config = SessionConfig {
+            cluster: String::new(),
+            seeds: Vec::new(),
+            role: MemberRole::Ruler,
+            name: String::new(),
+            zone: String::new(),
+            grpc_address: String::new(),
+            http_address: String::new(),
+            disk_id: None,
+            claimed: None,
+            software: MemberRelease::own(),
+        };
+        ClusterSession::new(config, Connector::default())
+    }
+
+    #[test]
+    fn a_member_may_not_act_before_it_knows_the_state() {
+        let session = create_session();
+        let membership = LiveMembership { node: NodeId(1), epoch: Epoch(1) };
+        let now = Instant::now();
+        let lease = Duration::from_secs(3600);
+        *session.held.lock() = Some(HeldMembership { membership, joined_at: now, renewed_at: now, lease });
+        assert_eq!(session.membership(), None);
+        session.change_state(|state| Arc::make_mut(state).settings = Some(Arc::default()));
+        assert_eq!(session.membership(), Some(membership));
     }
 }

@@ -60,7 +60,7 @@ fn guard_calls(routes: Routes, session: &Arc<ClusterSession>) -> Routes {
 }
 
 async fn check_state(session: &ClusterSession) -> Result<(), UnknownState> {
-    if session.known_state().is_err() && session.membership().is_some() {
+    if session.known_state().is_err() && session.presumed_membership().is_some() {
         // After the timeout, the check below refuses.
         let _ = tokio::time::timeout(STATE_TIMEOUT, session.wait_known()).await;
     }
