@@ -15,7 +15,7 @@ use std::time::Duration;
 use config::norn::{ClusterAddress, RemoteCluster};
 use futures::future::join_all;
 use proto::clusters::clusters_client::ClustersClient;
-use proto::clusters::{Announcement, Cluster, WatchRequest};
+use proto::clusters::{Announcement, Cluster, LabelsRequest, Scope, WatchRequest};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::foreign::Pings;
 use service::ServiceContext;
@@ -222,6 +222,14 @@ fn find_own_cluster(announcement: &Announcement) -> Option<&Cluster> {
     announcement.clusters.iter().find(|cluster| cluster.path.first() == Some(&cluster.uuid))
 }
 
+/// Tells a hub before 0.7.0 from a querier of that time that does not know its cluster yet; both announce only other clusters.
+/// Asked to read no cluster at all, the hub succeeds. The other cannot rule out that its own is meant, and fails.
+async fn check_not_starting(client: &mut ClustersClient<Channel>) -> Result<(), WatchError> {
+    let request = LabelsRequest { scope: Some(Scope::default()), labels: None };
+    let response = tokio::time::timeout(FIRST_WORD_MAX, client.label_names(request)).await;
+    response.map_err(|_| WatchError::NoResponse)?.map(drop).map_err(WatchError::Status)
+}
+
 /// Returns the next message of a watch, or why there is none.
 async fn next_announcement(
     stream: &mut Streaming<Announcement>,
@@ -258,7 +266,16 @@ impl EntryFollower {
 
     /// Begins to watch the querier on a channel; else returns why it does not answer.
     async fn begin_watch(&self, channel: Channel) -> Result<BegunWatch, WatchError> {
-        let mut client = client(channel);
+        let mut watch = self.open_watch(client(channel)).await?;
+        if watch.first.is_complete || find_own_cluster(&watch.first).is_some() {
+            return Ok(watch);
+        }
+        check_not_starting(&mut watch.client).await?;
+        // It may have learnt of its cluster between the announcement and the check.
+        self.open_watch(watch.client).await
+    }
+
+    async fn open_watch(&self, mut client: ClustersClient<Channel>) -> Result<BegunWatch, WatchError> {
         let response = tokio::time::timeout(FIRST_WORD_MAX, client.watch(WatchRequest {})).await;
         let mut stream =
             response.map_err(|_| WatchError::NoResponse)?.map_err(WatchError::Status)?.into_inner();
