@@ -51,6 +51,7 @@ const RIGHTS: [(&[&str], &[&str]); 10] = [
             "/norn.query.v1.CatchUp/Input",
             "/norn.query.v1.CatchUp/Stored",
             "/norn.query.v1.Query/Instant",
+            "/norn.query.v1.RuleMetrics/Missing",
         ],
     ),
     // An import has the role of a compactor, and looks which samples the heads have already.

@@ -58,7 +58,7 @@ static GROUPS_LIST: FieldShape = FieldShape::Message { bytes: 0, fields: &[(1, &
 static GROUP: FieldShape = FieldShape::Message { bytes: size_of::<rules::Group>(), fields: &[(8, &RULE)] };
 static RULE: FieldShape = FieldShape::Message {
     bytes: size_of::<rules::Rule>(),
-    fields: &[(4, &MAP_ENTRY), (11, &MAP_ENTRY), (12, &ALERT)],
+    fields: &[(4, &MAP_ENTRY), (11, &MAP_ENTRY), (12, &ALERT), (14, &TEXT), (15, &TEXT)],
 };
 static ALERT: FieldShape =
     FieldShape::Message { bytes: size_of::<rules::Alert>(), fields: &[(2, &MAP_ENTRY)] };

@@ -15,6 +15,7 @@ use proto::backfill::backfill_server::BackfillServer;
 use proto::clusters::clusters_server::ClustersServer;
 use proto::query::catch_up_server::CatchUpServer;
 use proto::query::query_server::QueryServer;
+use proto::query::rule_metrics_server::RuleMetricsServer;
 use route_table::RouteTable;
 use service::ServiceContext;
 use session::{ClusterSession, LossLog};
@@ -33,6 +34,7 @@ use crate::query_log::{NotedQueries, QueryLog};
 use crate::serve::backfill::BackfillService;
 use crate::serve::catch_up::CatchUpService;
 use crate::serve::clusters::ClustersService;
+use crate::serve::rule_metrics::RuleMetricsService;
 use crate::serve::rules::InstantService;
 use crate::serve::thanos::ThanosServices;
 use crate::sources::thanos_stores::ThanosStores;
@@ -215,8 +217,17 @@ impl QuerierRole {
             clusters: Arc::clone(&self.clusters),
             tenants: self.config.tenants.clone(),
         };
+        let rule_metrics = RuleMetricsService {
+            queries: Arc::clone(&self.queries),
+            clusters: Arc::clone(&self.clusters),
+            tenants: self.config.tenants.clone(),
+        };
         let routes = Routes::new(QueryServer::new(service)).add_service(BackfillServer::new(backfill));
-        Some(routes.add_service(CatchUpServer::new(catch_up)))
+        Some(
+            routes
+                .add_service(CatchUpServer::new(catch_up))
+                .add_service(RuleMetricsServer::new(rule_metrics)),
+        )
     }
 
     fn admin(&self) -> Option<Arc<SeriesDeletes>> {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use alerts::Alarm;
 use cluster::{ControlState, MemberRole};
 use model::{NodeId, TimestampMs};
+use session::AlarmCheck;
 
 use crate::groups::GroupWorkers;
 use crate::status::GroupProblem;
@@ -17,6 +18,26 @@ const FAILING_ALARM_DELAY: Duration = Duration::from_secs(60);
 /// How long all scrapers may be gone before an alarm is raised.
 const SCRAPERS_ALARM_DELAY: Duration = Duration::from_secs(90);
 
+/// What is wrong with the groups that this ruler should evaluate.
+#[derive(Default)]
+struct GroupProblems {
+    stalled: Vec<String>,
+    failing: Vec<String>,
+    /// Whether a group may still have a problem that its former ruler, or this one before a restart, has reported.
+    is_undecided: bool,
+}
+
+impl GroupProblems {
+    fn report(&self, texts: &[String], check: &mut AlarmCheck) {
+        match texts {
+            [] if self.is_undecided => check.report_undecided(),
+            [] => check.report(None),
+            [text] => check.report(Some(text.clone())),
+            [first, ..] => check.report(Some(format!("{} groups, the first: {first}", texts.len()))),
+        }
+    }
+}
+
 /// Runs until it is dropped.
 pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
     let session = &groups.ports.session;
@@ -24,6 +45,8 @@ pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
     let mut failing = session.alarm_check(Alarm::RulesFailing, FAILING_ALARM_DELAY);
     let mut scrapers = session.alarm_check(Alarm::TargetsNotScraped, SCRAPERS_ALARM_DELAY);
     let mut had_scrapers = false;
+    stalled.report_undecided();
+    failing.report_undecided();
     session.wait_joined().await;
     loop {
         let state = session.state();
@@ -34,27 +57,16 @@ pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
         let lacks_scrapers = had_scrapers && !has_scrapers;
         groups.ports.gaps.note(node.is_none() || lacks_scrapers, TimestampMs::now());
         scrapers.report(lacks_scrapers.then(|| "all scrapers have left the cluster".to_owned()));
-        let (stalled_groups, failing_groups) = find_problems(groups, &state, node);
-        if node.is_some() {
-            stalled.report(summarize(stalled_groups));
-            failing.report(summarize(failing_groups));
-        } else {
-            // No rule is evaluated here, so none can show that it works again.
-            stalled.report_undecided();
-            failing.report_undecided();
-        }
+        let problems = find_problems(groups, &state, node);
+        problems.report(&problems.stalled, &mut stalled);
+        problems.report(&problems.failing, &mut failing);
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Returns a text for each stalled group, and for each failing one.
-fn find_problems(
-    groups: &GroupWorkers,
-    state: &ControlState,
-    node: Option<NodeId>,
-) -> (Vec<String>, Vec<String>) {
-    let mut stalled = Vec::new();
-    let mut failing = Vec::new();
+fn find_problems(groups: &GroupWorkers, state: &ControlState, node: Option<NodeId>) -> GroupProblems {
+    // Without a membership no rule is evaluated here, so none can show that it works again.
+    let mut problems = GroupProblems { is_undecided: node.is_none(), ..GroupProblems::default() };
     let now = Instant::now();
     for (group, status) in groups.with_rules() {
         // Another ruler checks its own groups, and a lost control group has its own alarm.
@@ -63,17 +75,12 @@ fn find_problems(
             status.reset_stall_timer();
             continue;
         }
+        problems.is_undecided |= status.is_undecided();
         match status.problem(now) {
-            Some(GroupProblem::Stalled(text)) => stalled.push(text),
-            Some(GroupProblem::Failing(text)) => failing.push(text),
+            Some(GroupProblem::Stalled(text)) => problems.stalled.push(text),
+            Some(GroupProblem::Failing(text)) => problems.failing.push(text),
             None => {}
         }
     }
-    (stalled, failing)
-}
-
-fn summarize(texts: Vec<String>) -> Option<String> {
-    let count = texts.len();
-    let first = texts.into_iter().next()?;
-    Some(if count == 1 { first } else { format!("{count} groups, the first: {first}") })
+    problems
 }

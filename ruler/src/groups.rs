@@ -28,6 +28,7 @@ use crate::late_input::{LateArrivals, LateInput};
 use crate::load::{ConfiguredGroups, LoadedGroup, NamedFile, resolve};
 use crate::metrics::RulerMetrics;
 use crate::missed::MissedEvaluations;
+use crate::missing_metrics::{LOOKUPS_AT_ONCE_MAX, MetricCheck};
 use crate::notices::GroupNotices;
 use crate::query::LiveQueriers;
 use crate::recorder::GroupRecorder;
@@ -62,6 +63,7 @@ pub(crate) struct GroupWorkers {
     pub(crate) ports: WorkerPorts,
     rules: Mutex<RunningRules>,
     takeovers: Arc<Semaphore>,
+    metric_lookups: Arc<Semaphore>,
     stopping: CancellationToken,
     workers: TaskTracker,
 }
@@ -136,6 +138,7 @@ impl GroupWorkers {
             ports,
             rules: Mutex::new(rules),
             takeovers: Arc::new(Semaphore::new(TAKEOVERS_AT_ONCE_MAX)),
+            metric_lookups: Arc::new(Semaphore::new(LOOKUPS_AT_ONCE_MAX)),
             stopping: CancellationToken::new(),
             workers: TaskTracker::new(),
         }
@@ -246,7 +249,7 @@ impl GroupWorkers {
         former: Option<RetireSignal>,
         config: &RulerConfig,
     ) -> RunningGroup {
-        let status = SharedStatus::new(&group);
+        let status = SharedStatus::new(&group, self.ports.metrics.blind_rules(&group));
         if group.rules.is_empty() {
             if let Some(former) = former {
                 former.end();
@@ -339,6 +342,7 @@ impl GroupWorkers {
             Arc::clone(&self.ports.memory),
         );
         GroupWorker {
+            metric_check: self.build_metric_check(&evaluator, config),
             evaluator,
             schedule,
             lease: group.lease(),
@@ -351,6 +355,17 @@ impl GroupWorkers {
             takeovers: Arc::clone(&self.takeovers),
             gaps: gaps.clone(),
             stopping: self.stopping.clone(),
+        }
+    }
+
+    fn build_metric_check(&self, evaluator: &GroupEvaluator, config: &RulerConfig) -> MetricCheck {
+        MetricCheck {
+            group: Arc::clone(&evaluator.group),
+            configured: self.ports.configured.clone(),
+            queriers: evaluator.queriers.clone(),
+            status: evaluator.status.clone(),
+            permits: Arc::clone(&self.metric_lookups),
+            lookback_ms: config.alerts.times.lookback_ms,
         }
     }
 

@@ -9,6 +9,8 @@ use model::{MatchOp, Matcher};
 use promql::ast::NodeKind;
 use promql::{Expr, ParserOptions};
 
+use crate::needed_metrics::NeededMetrics;
+
 /// The most rules of a run. Each is compared with all others, and a group may have tens of thousands.
 const RUN_RULES_MAX: usize = 256;
 
@@ -31,6 +33,7 @@ pub(crate) struct RuleInputs {
     pub(crate) ranges_ms: Vec<i64>,
     /// The metrics that its selectors name exactly.
     pub(crate) metrics: Vec<String>,
+    pub(crate) needed: NeededMetrics,
 }
 
 /// What is kept of a rule's parsed expression, whose compiled patterns may take megabytes.
@@ -72,6 +75,7 @@ impl<'a> ParsedRule<'a> {
             is_heartbeat: matches!(rule, RuleConfig::Alerting(_)) && expr.selectors().next().is_none(),
             ranges_ms: ranges.filter_map(|range| range.resolve(0, 0).ok()).collect(),
             metrics: expr.selectors().filter_map(find_exact_name).collect(),
+            needed: NeededMetrics::from_expr(&expr),
         };
         let reads_any_metric = inputs.metrics.len() < expr.selectors().count()
             || calls_info(&expr)
@@ -118,7 +122,7 @@ fn may_query_in_template(rule: &RuleConfig) -> bool {
     rule.labels.values().chain(rule.annotations.values()).any(|text| text.contains("query"))
 }
 
-fn find_exact_name(selector: &[Matcher]) -> Option<String> {
+pub(crate) fn find_exact_name(selector: &[Matcher]) -> Option<String> {
     let name =
         selector.iter().find(|matcher| &*matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal)?;
     Some(name.value.to_string())
@@ -176,13 +180,7 @@ mod tests {
         let found =
             inputs("{alert: Watchdog, expr: vector(1)}, {alert: A, expr: 'max_over_time(rate(x[1m])[1h:])'}");
         let expected = [(true, vec![], vec![]), (false, vec![60_000, 3_600_000], vec!["x".to_owned()])];
-        assert_eq!(
-            found.rules,
-            expected.map(|(is_heartbeat, ranges_ms, metrics)| RuleInputs {
-                is_heartbeat,
-                ranges_ms,
-                metrics
-            })
-        );
+        let rules = found.rules.into_iter().map(|rule| (rule.is_heartbeat, rule.ranges_ms, rule.metrics));
+        assert_eq!(rules.collect::<Vec<_>>(), expected);
     }
 }

@@ -8,7 +8,7 @@
 //! 1. wait until the group is assigned to this ruler, and take its lease;
 //! 2. whenever the group is due (`schedule`), evaluate its rules, each only after the results that it may read are
 //!    stored (`group`, `inputs`); alerts are committed to the cluster's alert state before they are sent (`alerting`, `expand`,
-//!    `notices`, `senders`); commit the `progress`, show what was `missed` and `late_input`, and `catch_up` if that is switched on;
+//!    `notices`, `senders`); commit the `progress`, show what was `missed`, `late_input` and `missing_metrics`, and `catch_up` if that is switched on;
 //! 3. when the lease or the membership is lost, or another ruler should have it, stop, forget the last results, and start over.
 //!
 //! `eval_ms` is the time for which an evaluation was scheduled; its queries and results lie earlier by the group's offset.
@@ -46,6 +46,8 @@ mod lints;
 mod load;
 mod metrics;
 mod missed;
+mod missing_metrics;
+mod needed_metrics;
 mod notices;
 mod outage;
 mod peers;

@@ -102,9 +102,24 @@ pub(crate) struct GroupIndex {
     groups: Arc<[Arc<LoadedGroup>]>,
     leases: OnceLock<HashSet<String>>,
     inputs_by_result: OnceLock<HashMap<String, BTreeSet<String>>>,
+    /// Each recorded metric with the tenant of its rule.
+    results: OnceLock<HashSet<(Option<String>, String)>>,
 }
 
 impl GroupIndex {
+    /// Returns whether a rule of the platform, or of the tenant of `reader`, records a metric.
+    pub(crate) fn is_recorded_for(&self, reader: &LoadedGroup, metric: &str) -> bool {
+        let find_tenant = |group: &LoadedGroup| group.owner.as_ref().map(|owner| owner.tenant.clone());
+        let results = self.results.get_or_init(|| {
+            let mut results = HashSet::new();
+            for group in &*self.groups {
+                results.extend(group.recording_rules().map(|rule| (find_tenant(group), rule.record.clone())));
+            }
+            results
+        });
+        [None, find_tenant(reader)].into_iter().any(|tenant| results.contains(&(tenant, metric.to_owned())))
+    }
+
     /// Returns whether a group with rules has this lease.
     pub(crate) fn has_lease(&self, lease: &str) -> bool {
         let with_rules = self.groups.iter().filter(|group| !group.rules.is_empty());

@@ -48,6 +48,8 @@ service::metrics! {
         recordings_filled: Family<GroupLabel, Counter> = "norn_ruler_recordings_filled",
         /// Missed evaluations of a group's recording rules that were given up
         recordings_abandoned: Family<GroupLabel, Counter> = "norn_ruler_recordings_abandoned",
+        /// Rules of a group that name a metric without any series, or whose last evaluation had a warning
+        blind_rules: Family<GroupLabel, Gauge> = "norn_ruler_blind_rules",
         /// The duration for a rule to execute.
         rule_durations: Histogram = "prometheus_rule_evaluation_duration_seconds" => Histogram::new(DURATION_BUCKETS),
         /// The duration of rule group evaluations.
@@ -114,6 +116,10 @@ impl RulerMetrics {
         }
     }
 
+    pub(crate) fn blind_rules(&self, group: &LoadedGroup) -> Gauge {
+        self.blind_rules.get_or_create(&GroupLabel { rule_group: group.key() }).clone()
+    }
+
     /// Removes the metrics of a group that is gone.
     pub(crate) fn forget(&self, group: &LoadedGroup) {
         let label = GroupLabel { rule_group: group.key() };
@@ -126,7 +132,7 @@ impl RulerMetrics {
         for seconds in [&self.last_evaluation, &self.last_duration, &self.interval] {
             seconds.remove(&label);
         }
-        for sizes in [&self.rules, &self.samples] {
+        for sizes in [&self.rules, &self.samples, &self.blind_rules] {
             sizes.remove(&label);
         }
     }

@@ -1,4 +1,4 @@
-//! Sends instant queries, and the questions of a catch-up, to the cluster's queriers.
+//! Sends instant queries, and the questions about their input, to the cluster's queriers.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -13,9 +13,10 @@ use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::error::{is_unreachable, kind_of_status, row_of};
 use proto::query::catch_up_client::CatchUpClient;
 use proto::query::query_client::QueryClient;
+use proto::query::rule_metrics_client::RuleMetricsClient;
 use proto::query::{
-    InputRequest, InputResponse, InstantRequest, InstantResponse, RuleScope as WireScope, RuleTenant,
-    StoredRequest,
+    InputRequest, InputResponse, InstantRequest, InstantResponse, MissingMetrics, MissingRequest,
+    NamedMetrics, RuleScope as WireScope, RuleTenant, StoredRequest,
 };
 use session::{ClusterSession, PeerPath};
 use tonic::{Code, Response, Status};
@@ -66,12 +67,21 @@ impl LiveQueriers {
     ///
     /// # Errors
     /// [`RulerError::Query`]: a querier's refusal, or the last querier's error when none could answer.
-    #[tracing::instrument(target = "spans", name = "rule query", skip(self, time_ms))]
     pub(crate) async fn instant(
         &self,
         query: &str,
         time_ms: TimestampMs,
     ) -> Result<Vec<QuerySample>, RulerError> {
+        Ok(self.evaluate(query, time_ms).await?.0)
+    }
+
+    /// As [`Self::instant`], and also returns the warnings.
+    #[tracing::instrument(target = "spans", name = "rule query", skip(self, time_ms))]
+    pub(crate) async fn evaluate(
+        &self,
+        query: &str,
+        time_ms: TimestampMs,
+    ) -> Result<(Vec<QuerySample>, Vec<String>), RulerError> {
         let request = &InstantRequest {
             query: query.to_owned(),
             time_ms: time_ms.0,
@@ -86,7 +96,25 @@ impl LiveQueriers {
                 .await
         });
         let (address, response) = answer.await?;
-        decode_response(&address, response)
+        let warnings = response.warnings.clone();
+        Ok((decode_response(&address, response)?, warnings))
+    }
+
+    /// Returns for each rule which of its metrics have no series now.
+    pub(crate) async fn find_missing_metrics(
+        &self,
+        rules: Vec<NamedMetrics>,
+    ) -> Result<Vec<MissingMetrics>, RulerError> {
+        let request = &MissingRequest {
+            rules,
+            scope: self.scope().into(),
+            tenant: self.tenant()?,
+            time_ms: TimestampMs::now().0,
+        };
+        let answer = self.ask_in_turn("", |channel| async move {
+            RuleMetricsClient::new(channel).missing(request.clone()).await
+        });
+        Ok(answer.await?.1.rules)
     }
 
     /// Asks at which of a group's evaluations the input of a query is incomplete. The times of the response have the group's offset.

@@ -111,6 +111,9 @@ fn rule_to_wire(status: RuleStatus, request: &GroupsRequest) -> WireRule {
         query: status.query,
         health: status.health.as_str().to_owned(),
         last_error: status.last_error,
+        warnings: status.warnings,
+        is_checked: status.missing_metrics.is_some(),
+        missing_metrics: status.missing_metrics.unwrap_or_default(),
         last_evaluation_ms: status.last_evaluation_ms.unwrap_or_default().0,
         evaluation_seconds: status.evaluation_time.as_secs_f64(),
         ..list_alerts(&status.alerts, status.unloaded, request)

@@ -8,6 +8,7 @@ use alerts::{AlertState, RuleAlert};
 use config::rules::{RuleConfig, RuleScope};
 use model::{LabelSet, TimeRange, TimestampMs};
 use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
 
 use crate::expression::RuleExpression;
 use crate::load::LoadedGroup;
@@ -45,6 +46,10 @@ pub struct RuleStatus {
     pub health: RuleHealth,
     /// Why it failed, empty when it did not.
     pub last_error: String,
+    /// The first warnings of the last evaluation.
+    pub(crate) warnings: Vec<String>,
+    /// The metrics that it needs and that have no series; `None` if they are not known.
+    pub(crate) missing_metrics: Option<Vec<String>>,
     /// Wall clock at the beginning of the last evaluation, ms; `None` before the first.
     pub last_evaluation_ms: Option<TimestampMs>,
     /// Duration of the last evaluation.
@@ -99,6 +104,10 @@ pub struct MissingResults {
 }
 
 impl RuleStatus {
+    fn is_blind(&self) -> bool {
+        !self.warnings.is_empty() || self.missing_metrics.as_ref().is_some_and(|metrics| !metrics.is_empty())
+    }
+
     /// Returns Prometheus's name for the highest state of an alerting rule's alerts.
     pub fn state(&self) -> &'static str {
         let highest = self.alerts.iter().map(|(_, alert)| alert.stage.state()).max();
@@ -136,6 +145,8 @@ fn rule_status((rule, expression): (&RuleConfig, &RuleExpression)) -> RuleStatus
         query: expression.as_str().to_owned(),
         health: RuleHealth::Unknown,
         last_error: String::new(),
+        warnings: Vec::new(),
+        missing_metrics: None,
         last_evaluation_ms: None,
         evaluation_time: Duration::ZERO,
         alerts: Arc::from([]),
@@ -145,6 +156,9 @@ fn rule_status((rule, expression): (&RuleConfig, &RuleExpression)) -> RuleStatus
 
 /// How many spans of missing results a group's status has. The log has all.
 const MISSING_SPANS_MAX: usize = 5;
+/// How many warnings a rule's status has, and how long each may be. The log has all.
+const WARNINGS_MAX: usize = 5;
+const WARNING_BYTES_MAX: usize = 512;
 /// How long after it was due a group may be without any result before it counts as not evaluated.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
@@ -163,6 +177,24 @@ struct GroupProgress {
     answered_at: Instant,
     /// The rules that have failed since the group is held here, and whether each lacked a result.
     failed: BTreeMap<usize, bool>,
+    /// Whether all rules have been evaluated since the group is held here.
+    is_evaluated: bool,
+    blind_rules: Gauge,
+}
+
+impl GroupProgress {
+    /// Returns whether the last evaluation of every rule lacked a result.
+    fn is_stalling(&self) -> bool {
+        self.failed.values().filter(|is_unanswered| **is_unanswered).count() == self.status.rules.len()
+    }
+
+    /// Changes a rule, and keeps the gauge in step.
+    fn change_rule(&mut self, index: usize, change: impl FnOnce(&mut RuleStatus)) {
+        let rule = &mut self.status.rules[index];
+        let was_blind = rule.is_blind();
+        change(rule);
+        self.blind_rules.inc_by(i64::from(rule.is_blind()) - i64::from(was_blind));
+    }
 }
 
 /// A group's status, written by its worker and read by the API and the checks.
@@ -170,12 +202,14 @@ struct GroupProgress {
 pub(crate) struct SharedStatus(Arc<Mutex<GroupProgress>>);
 
 impl SharedStatus {
-    pub(crate) fn new(group: &LoadedGroup) -> Self {
+    pub(crate) fn new(group: &LoadedGroup, blind_rules: Gauge) -> Self {
         let status = GroupStatus::new(group);
         Self(Arc::new(Mutex::new(GroupProgress {
             status,
             answered_at: Instant::now(),
             failed: BTreeMap::new(),
+            is_evaluated: false,
+            blind_rules,
         })))
     }
 
@@ -187,6 +221,28 @@ impl SharedStatus {
         let mut progress = self.0.lock();
         progress.status.held = held;
         progress.failed.clear();
+        progress.is_evaluated = false;
+        for index in 0..progress.status.rules.len() {
+            progress.change_rule(index, |rule| {
+                rule.warnings.clear();
+                rule.missing_metrics = None;
+            });
+        }
+    }
+
+    pub(crate) fn note_warnings(&self, index: usize, warnings: &[String]) {
+        let first = warnings.iter().take(WARNINGS_MAX);
+        let warnings =
+            first.map(|text| text[..text.floor_char_boundary(WARNING_BYTES_MAX)].to_owned()).collect();
+        self.0.lock().change_rule(index, |rule| rule.warnings = warnings);
+    }
+
+    pub(crate) fn note_missing_metrics(&self, index: usize, metrics: Option<Vec<String>>) {
+        self.0.lock().change_rule(index, |rule| rule.missing_metrics = metrics);
+    }
+
+    pub(crate) fn list_missing_metrics(&self, index: usize) -> Option<Vec<String>> {
+        self.0.lock().status.rules[index].missing_metrics.clone()
     }
 
     pub(crate) fn note_rule(
@@ -237,9 +293,10 @@ impl SharedStatus {
     }
 
     pub(crate) fn note_group(&self, began_ms: TimestampMs, took: Duration) {
-        let status = &mut self.0.lock().status;
-        status.last_evaluation_ms = Some(began_ms);
-        status.evaluation_time = took;
+        let mut progress = self.0.lock();
+        progress.is_evaluated = true;
+        progress.status.last_evaluation_ms = Some(began_ms);
+        progress.status.evaluation_time = took;
     }
 
     /// Notes a time whose input arrived late. It replaces the last one, unless the two overlap.
@@ -274,10 +331,16 @@ impl SharedStatus {
         self.0.lock().answered_at = Instant::now();
     }
 
+    /// Returns whether this process cannot tell that the group works: it has not evaluated it since it took it, or gets no results.
+    pub(crate) fn is_undecided(&self) -> bool {
+        let progress = self.0.lock();
+        !progress.is_evaluated || progress.is_stalling()
+    }
+
     /// Returns what is wrong with a group that this process should evaluate.
     pub(crate) fn problem(&self, now: Instant) -> Option<GroupProblem> {
         let progress = self.0.lock();
-        let GroupProgress { status, answered_at, failed } = &*progress;
+        let GroupProgress { status, answered_at, failed, .. } = &*progress;
         let location = || format!("group {:?} of {}", status.name, status.file);
         let first_failed = failed.keys().next().map(|index| &status.rules[*index]);
         if now.saturating_duration_since(*answered_at) > status.interval + STALLED_AFTER {
@@ -286,9 +349,7 @@ impl SharedStatus {
             return Some(GroupProblem::Stalled(format!("{}: {reason}", location())));
         }
         // A group without any result is about to count as stalled, and one alarm is enough.
-        let is_stalling =
-            failed.values().filter(|is_unanswered| **is_unanswered).count() == status.rules.len();
-        let rule = first_failed.filter(|_| !is_stalling)?;
+        let rule = first_failed.filter(|_| !progress.is_stalling())?;
         Some(GroupProblem::Failing(format!(
             "rule {:?} in {}: {}",
             rule.rule.name(),
@@ -312,7 +373,10 @@ mod tests {
             file: config::rules::parse(text).expect("valid rules"),
             owner: None,
         };
-        let status = SharedStatus::new(&resolve(&file, &RulerConfig::default()).next().expect("one group"));
+        let status = SharedStatus::new(
+            &resolve(&file, &RulerConfig::default()).next().expect("one group"),
+            Gauge::default(),
+        );
         let after = |seconds| status.problem(Instant::now() + Duration::from_secs(seconds));
         let fail = |index| {
             status.note_rule(index, TimestampMs::ZERO, Duration::ZERO, Some("no querier".to_owned()), true)

@@ -1,5 +1,6 @@
 //! The ruler against a real control state, scripted queriers and a recording appender.
 
+mod alarms;
 mod alerts;
 mod catch_up;
 mod clock;

@@ -20,6 +20,7 @@ use crate::gaps::DataGaps;
 use crate::group::{GroupEvaluator, GroupLost, WorkerState};
 use crate::lapses::run_while_member;
 use crate::late_input::LateInput;
+use crate::missing_metrics::MetricCheck;
 use crate::notices::HeldNotices;
 use crate::progress::GroupProgress;
 use crate::schedule::GroupSchedule;
@@ -42,6 +43,7 @@ pub(crate) struct GroupWorker {
     pub(crate) lease: String,
     pub(crate) catch_up: GroupCatchUp,
     pub(crate) late_input: LateInput,
+    pub(crate) metric_check: MetricCheck,
     pub(crate) takeovers: Arc<Semaphore>,
     pub(crate) gaps: DataGaps,
     /// The process is about to stop: the group is handed over after the evaluation that is under way.
@@ -253,6 +255,7 @@ impl GroupWorker {
         progress: &mut GroupProgress,
     ) {
         let catch_up = self.catch_up.clone().run();
+        let metric_check = self.metric_check.clone().run();
         let GroupEvaluator { session, status, .. } = &self.evaluator;
         let late_input =
             self.late_input.clone().show(Arc::clone(session), status.clone(), progress.since_ms());
@@ -261,6 +264,7 @@ impl GroupWorker {
             never = notices.keep_firing() => match never {},
             never = catch_up => match never {},
             never = late_input => match never {},
+            never = metric_check => match never {},
         }
     }
 

@@ -111,8 +111,10 @@ async fn a_browser_silences_an_alert_in_the_cluster_that_pages() {
             "global: {{evaluation_interval: 1s, scrape_interval: 1s, external_labels: {{cluster: {name}}}}}\nrule_files: [rules.yml]\n\
              scrape_configs: [{{job_name: norn, static_configs: [{{targets: ['127.0.0.1:{port}']}}]}}]\nnorn: {{global: {global}}}\n"
         );
-        let rules =
-            format!("groups: [{{name: g, rules: [{{record: recorded, expr: vector(4)}}, {rule}]}}]\n");
+        let quiet = format!("{{alert: Quiet, expr: {} > 1}}", if name == "us" { "upp" } else { "up" });
+        let rules = format!(
+            "groups: [{{name: g, rules: [{{record: recorded, expr: vector(4)}}, {rule}, {quiet}]}}]\n"
+        );
         let routes = "route: {receiver: nobody}\nreceivers: [{name: nobody}]\n";
         for (file, text) in
             [("norn.yml", config.as_str()), ("rules.yml", &rules), ("alertmanager.yml", routes)]

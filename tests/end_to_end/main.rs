@@ -19,6 +19,7 @@ mod backfill;
 mod backup;
 mod bad_input;
 mod beside_alertmanager;
+mod blind_rules;
 mod blocks;
 mod browser;
 mod bucket_owner;

@@ -34,7 +34,7 @@ groups:
     rules: [{record: "partial:cores", expr: "sum(cores)"}]
 "#;
 
-async fn write(norn: &NornProcess, name: &str, at_ms: i64, value: f64) {
+pub(crate) async fn write(norn: &NornProcess, name: &str, at_ms: i64, value: f64) {
     let written = [series(name, &[], vec![(at_ms, value)])];
     until("an acknowledgement", async || RemoteWriter::new(&norn.address).write(&written).await).await;
 }
@@ -57,7 +57,7 @@ async fn recorded_in(api: &ApiClient, parameters: &[(&str, &str)], query: &str, 
 }
 
 /// Starts the cluster `eu` with rules and a section `norn.global`.
-async fn start_eu(dir: &Path, rules: &str, global: &str) -> NornProcess {
+pub(crate) async fn start_eu(dir: &Path, rules: &str, global: &str) -> NornProcess {
     fs::write(dir.join("rules.yml"), rules).expect("a file");
     let config = format!(
         "global: {{evaluation_interval: 1s, external_labels: {{cluster: eu}}}}\nrule_files: [rules.yml]\nnorn: {{global: {global}}}\n"

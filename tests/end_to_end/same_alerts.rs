@@ -43,6 +43,8 @@ fn comparable(value: &mut Value) {
             for name in ["activeAt", "keepFiringSince", "lastEvaluation", "evaluationTime", "file"] {
                 members.remove(name);
             }
+            // Prometheus does not look for missing metrics.
+            members.remove("metricsChecked");
             // The machine's disk may be nearly full.
             members.remove("alarms");
             // Prometheus's groups name no cluster.

@@ -354,6 +354,10 @@ export interface Rule {
   type: 'alerting' | 'recording';
   health: string;
   lastError?: string;
+  /** Of its last evaluation. */
+  warnings?: string[];
+  /** The metrics that it names, and that have no series. */
+  missingMetrics?: string[];
   lastEvaluation: string;
   evaluationTime: number;
   labels?: Labels;

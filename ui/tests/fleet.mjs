@@ -1,5 +1,5 @@
 // Works with the alerts of two clusters on the page of eu, which reads us. Both scrape themselves, and have the alert Errors, whose
-// rule divides by a recorded series.
+// rule divides by a recorded series. In us, the alert Quiet misspells its metric.
 //
 //   NORN_URL=http://127.0.0.1:9090 npm run fleet [-- /tmp/pictures]
 
@@ -38,6 +38,19 @@ await play({
     await page.goto(`${norn}/query?g0.expr=vector(1)&g0.tab=graph`);
     const { y, height } = await page.locator('.u-over').boundingBox();
     assert.ok(y + height <= 664, `the graph is from ${y} to ${y + height}`);
+  },
+
+  async 'find the cluster in which a rule is blind'(page, look) {
+    await page.goto(`${norn}/rules`);
+    const rules = page.getByRole('group', { name: 'Rules of g' }).locator('tbody tr');
+    await rules.filter({ hasText: 'Errors' }).getByText('ok in 2 of 2 clusters').waitFor();
+    await rules.first().getByText('blind in 1 of 2 clusters').waitFor();
+    await look('fleet-rules');
+    await page.getByLabel('Health').selectOption('blind');
+    await rules.filter({ hasText: 'Errors' }).waitFor({ state: 'detached' });
+    await rules.filter({ hasText: 'blind in 1 of 2 clusters' }).getByRole('link', { name: 'us', exact: true }).click();
+    await page.getByText('g in us', { exact: true }).waitFor();
+    await rules.getByText('The metric upp has no series.').waitFor();
   },
 
   async 'find the own targets by their cluster'(page) {

@@ -24,6 +24,18 @@ pub(crate) struct RuleViews<'a> {
     pub(crate) query: &'a str,
 }
 
+impl RuleViews<'_> {
+    /// Returns the names of the clusters that the rule reads; none for all.
+    pub(crate) fn list_clusters(&self) -> Vec<String> {
+        if self.clusters.reads_others() { self.clusters.clusters_of(self) } else { Vec::new() }
+    }
+
+    /// Returns whether lists of labels cover all that the rule reads. The protocol of `remote_read` has none.
+    pub(crate) fn lists_all_series(&self) -> bool {
+        self.clusters.remote_reads.is_empty()
+    }
+}
+
 impl ViewSource for RuleViews<'_> {
     fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
         let all = self.clusters;

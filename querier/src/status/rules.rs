@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::{
-    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, OmittedAlerts, Rule,
-    RuleGroup, RuleGroups, RuleKind, RulesSource,
+    ActiveAlert, AlertList, Alertmanagers, BlindSpots, GroupCluster, GroupScope, MissingResults,
+    OmittedAlerts, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
 };
 use async_trait::async_trait;
 use cluster::{ClusterMember, ControlState, MemberRole};
@@ -194,6 +194,11 @@ fn rule_from_wire(rule: wire::Rule, alerts: AlertList) -> Rule {
         labels: rule.labels.into_iter().collect(),
         health: rule.health,
         last_error: rule.last_error,
+        blind_spots: BlindSpots {
+            warnings: rule.warnings,
+            missing_metrics: rule.missing_metrics,
+            is_checked: rule.is_checked,
+        },
         last_evaluation_ms: TimestampMs(rule.last_evaluation_ms),
         evaluation_seconds: rule.evaluation_seconds,
     }

@@ -55,6 +55,7 @@ struct RuleProgress {
     duration: Duration,
     /// The error of an alerting rule with too many alerts, which runs to its end nevertheless.
     overflow: Option<RulerError>,
+    warnings: Vec<String>,
 }
 
 /// The series of one rule that are still to be stored.
@@ -245,7 +246,7 @@ impl GroupEvaluator {
     /// Updates the metrics and the status of a rule; `result` has the number of its series.
     fn finish_rule(
         &self,
-        RuleProgress { index, began_ms, duration, overflow }: RuleProgress,
+        RuleProgress { index, began_ms, duration, overflow, warnings }: RuleProgress,
         result: Result<usize, RulerError>,
         eval_ms: TimestampMs,
         totals: &mut EvaluationTotals,
@@ -270,6 +271,7 @@ impl GroupEvaluator {
             let rule = self.group.rules[index].name();
             warn!(file, group, rule, eval_ms = eval_ms.0, error, "evaluating a rule failed");
         }
+        self.status.note_warnings(index, &warnings);
         self.status.note_rule(
             index,
             began_ms,
@@ -294,6 +296,10 @@ async fn query_rule(
 ) -> (RuleProgress, Result<Vec<QuerySample>, RulerError>) {
     let began = Instant::now();
     let began_ms = TimestampMs::now();
-    let result = queriers.instant(group.rules[index].expr(), eval_ms - group.query_offset_ms).await;
-    (RuleProgress { index, began_ms, duration: began.elapsed(), overflow: None }, result)
+    let (result, warnings) =
+        match queriers.evaluate(group.rules[index].expr(), eval_ms - group.query_offset_ms).await {
+            Ok((samples, warnings)) => (Ok(samples), warnings),
+            Err(error) => (Err(error), Vec::new()),
+        };
+    (RuleProgress { index, began_ms, duration: began.elapsed(), overflow: None, warnings }, result)
 }

@@ -54,6 +54,7 @@ pub(crate) async fn follow(groups: Arc<GroupWorkers>) -> Result<Infallible, Rule
     let mut alarm = session.alarm_check(Alarm::RulesNotEvaluated, Duration::ZERO);
     let mut loaded = LoadedUploads::default();
     let mut retries = tokio::time::interval(MEMORY_RETRY_INTERVAL);
+    alarm.report_undecided();
     session.wait_joined().await;
     loop {
         let state = session.state();
@@ -80,7 +81,7 @@ impl LoadedUploads {
     }
 
     fn is_outdated(&self, state: &ControlState, tenants: Option<&Arc<Tenants>>, has_room: bool) -> bool {
-        // After a gap in its stream a session has an empty state, and then perhaps that of a replica that lags.
+        // An older state must not bring back or delete a group.
         state.version >= self.state_version
             && (state.uploaded_rules != self.rules
                 || has_room

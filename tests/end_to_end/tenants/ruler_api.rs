@@ -101,6 +101,25 @@ async fn run_norn(dir: &Path, line: &str) -> Result<String, String> {
 }
 
 #[tokio::test]
+async fn a_metric_that_only_another_tenant_has_or_records_is_missing() {
+    let dir = tempfile::tempdir().expect("a directory");
+    configure(dir.path(), "", "", &format!("{GRANT}tenants: {{a: {{limits: {{min_rule_interval: 1s}}}}}}"));
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[FLAGS[0], ENABLE]).await;
+    let [reader, other, _] = TenantClient::all(&norn.address);
+    let [own, stranger] = ["a", "zebra"].map(|tenant| TenantClient::for_tenant(&norn.address, tenant));
+    assert_eq!(reader.push("job/batch", "ours 1\n").await, 200);
+    assert_eq!(other.push("job/batch", "theirs 2\n").await, 200);
+    other.until_values("theirs", &[2.0]).await;
+    stranger.upload("/x", "{name: g, rules: [{record: recorded, expr: theirs}]}").await;
+    own.upload("/x", "{name: g, interval: 1s, rules: [{alert: A, expr: ours + theirs + recorded}]}").await;
+    until("the missing metrics", async || {
+        let rule = own.api.data("/api/v1/rules", &[]).await?["groups"][0]["rules"][0].clone();
+        if rule["missingMetrics"] == json!(["recorded", "theirs"]) { Ok(()) } else { Err(rule.to_string()) }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn uploads_are_checked_confined_and_read_back() {
     let dir = tempfile::tempdir().expect("a directory");
     let tenants = "tenants: {a: {limits: {rules: 2, min_rule_interval: 1s}}, pay: {values: [pay, pay-dev]}}";

@@ -10,24 +10,12 @@ import { type Rule, type RuleGroup, useApi } from '../api';
 import { useClusters } from '../clusters/known';
 import { ago, count, duration, plural, seconds, time } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, Notice, Page, Pill } from '../parts';
+import { findHealth, HEALTHS, Problems, rankRules, State } from '../rules/health';
+import { countClusters, joinNamesakes, NamesakeTable } from '../rules/namesakes';
 
 const EVERY_MS = 10_000;
 
-const STATES: Record<string, 'good' | 'warn' | 'bad'> = { inactive: 'good', pending: 'warn', firing: 'bad' };
-const HEALTHS = [
-  { value: '', label: 'all' },
-  { value: 'err', label: 'failing' },
-  { value: 'unknown', label: 'not evaluated' },
-  { value: 'ok', label: 'ok' },
-];
-
-const isFailing = (rule: Rule) => rule.health === 'err';
-
-/** A rule that was not evaluated is not known to be inactive. */
-function State({ of }: { of: Rule }) {
-  if (!of.state) return null;
-  return of.health !== 'ok' && of.state === 'inactive' ? <Pill>unknown</Pill> : <Pill tone={STATES[of.state] ?? ''}>{of.state}</Pill>;
-}
+const HEALTH_CHOICES = [{ value: '', label: 'all' }, ...HEALTHS.map(({ value, label }) => ({ value, label }))];
 
 const columns = (group: RuleGroup): Column<Rule>[] => [
   {
@@ -41,12 +29,12 @@ const columns = (group: RuleGroup): Column<Rule>[] => [
           </Link>
         </div>
         <LabelList labels={{ ...rule.labels, ...rule.annotations }} />
-        {rule.lastError && <div className="mono" style={{ color: 'var(--bad)' }}>{rule.lastError}</div>}
+        <Problems of={rule} />
       </>
     ),
     sort: (rule) => rule.name,
   },
-  { title: 'Health', cell: (rule) => <Pill tone={rule.health === 'ok' ? 'good' : rule.health === 'err' ? 'bad' : 'warn'}>{HEALTHS.find(({ value }) => value === rule.health)?.label ?? rule.health}</Pill>, sort: (rule) => rule.health },
+  { title: 'Health', cell: (rule) => <Pill tone={findHealth(rule).tone}>{findHealth(rule).label}</Pill>, sort: (rule) => HEALTHS.indexOf(findHealth(rule)) },
   { title: 'State', cell: (rule) => <State of={rule} /> },
   { title: 'Last evaluation', isNumber: true, cell: (rule) => ago(rule.lastEvaluation) },
   { title: 'Duration', isNumber: true, cell: (rule) => seconds(rule.evaluationTime), sort: (rule) => rule.evaluationTime },
@@ -110,6 +98,38 @@ function BackfillNotices({ group }: { group: RuleGroup }) {
   );
 }
 
+function GroupCard({ group, isMeant }: { group: RuleGroup; isMeant: (rule: Rule) => boolean }) {
+  const { areMany } = useClusters().known;
+  const rows = group.rules.filter(isMeant).toSorted((a, b) => rankRules([a]) - rankRules([b]));
+  return (
+    <Card
+      title={areMany && group.cluster ? `${group.name} in ${group.cluster.name}` : group.name}
+      aside={
+        <span>
+          <GroupSource group={group} />, every {duration(group.interval * 1000)}, took {seconds(group.evaluationTime)}
+        </span>
+      }
+    >
+      <BackfillNotices group={group} />
+      <DataTable label={`Rules of ${group.name}`} rows={rows} columns={columns(group)} id={(rule, at) => `${rule.name} ${at}`} />
+    </Card>
+  );
+}
+
+function NamesakeCard({ groups, isMeant }: { groups: RuleGroup[]; isMeant: (rule: Rule) => boolean }) {
+  return (
+    <Card title={`${groups[0]!.name} in ${plural(countClusters(groups), 'cluster')}`}>
+      {groups.filter((group) => group.missingResults ?? group.lateInput).map((group) => (
+        <div key={`${group.cluster?.name} ${group.file}`}>
+          <strong>In {group.cluster?.name}:</strong>
+          <BackfillNotices group={group} />
+        </div>
+      ))}
+      <NamesakeTable groups={groups} isMeant={isMeant} />
+    </Card>
+  );
+}
+
 export default function RulesPage() {
   const [text, setText] = useAddressField('filter');
   const [health, setHealth] = useAddressField('health');
@@ -124,36 +144,29 @@ export default function RulesPage() {
           if (groups.length === 0) {
             return <Empty title="There are no rules">Rulers evaluate the rules of rule_files, of PrometheusRule resources, and of the ruler API.</Empty>;
           }
-          const isMeant = (rule: Rule) => `${rule.name} ${rule.query}`.toLowerCase().includes(text.toLowerCase()) && (health === '' || rule.health === health);
+          const isMeant = (rule: Rule) => `${rule.name} ${rule.query}`.toLowerCase().includes(text.toLowerCase()) && (health === '' || findHealth(rule).value === health);
           const all = groups.flatMap((group) => group.rules);
-          const failing = all.filter(isFailing).length;
+          const failing = all.filter((rule) => rule.health === 'err').length;
+          const blind = all.filter((rule) => findHealth(rule).value === 'blind').length;
           const clusters = [...new Set([...groups.map((group) => group.cluster?.name ?? ''), cluster])].filter(Boolean).toSorted();
           const ofCluster = groups.filter((group) => cluster === '' || group.cluster?.name === cluster);
-          const found = ofCluster.map((group) => ({ ...group, rules: group.rules.filter(isMeant) })).filter((group) => group.rules.length > 0);
-          found.sort((a, b) => Number(b.rules.some(isFailing)) - Number(a.rules.some(isFailing)));
+          const cards = joinNamesakes(ofCluster).map((named) => ({ named, meant: named.flatMap((group) => group.rules.filter(isMeant)) }));
+          const found = cards.filter(({ meant }) => meant.length > 0).toSorted((a, b) => rankRules(a.meant) - rankRules(b.meant));
           return (
             <>
               {failing > 0 && <Notice tone="bad">{`${count(failing)} of ${plural(all.length, 'rule')} ${failing === 1 ? 'is' : 'are'} failing.`}</Notice>}
+              {blind > 0 && <Notice tone="warn">{`${count(blind)} of ${plural(all.length, 'rule')} ${blind === 1 ? 'is' : 'are'} blind: a metric has no series, or the last evaluation had a warning.`}</Notice>}
               <div className="toolbar">
                 <TextInput label="Filter" placeholder="part of a name or expression" value={text} onChange={(e) => setText(e.currentTarget.value)} className="grow" maw={420} />
-                <NativeSelect label="Health" data={HEALTHS} value={health} onChange={(e) => setHealth(e.currentTarget.value)} />
+                <NativeSelect label="Health" data={HEALTH_CHOICES} value={health} onChange={(e) => setHealth(e.currentTarget.value)} />
                 {(areMany || cluster) && <NativeSelect label="Cluster" data={[{ value: '', label: 'all' }, ...clusters]} value={cluster} onChange={(e) => setCluster(e.currentTarget.value)} />}
               </div>
               {found.length === 0 && <Empty title="No rule matches" />}
-              {found.map((group) => (
-                <Card
-                  key={`${group.cluster?.name} ${group.file} ${group.name}`}
-                  title={areMany && group.cluster ? `${group.name} in ${group.cluster.name}` : group.name}
-                  aside={
-                    <span>
-                      <GroupSource group={group} />, every {duration(group.interval * 1000)}, took {seconds(group.evaluationTime)}
-                    </span>
-                  }
-                >
-                  <BackfillNotices group={group} />
-                  <DataTable label={`Rules of ${group.name}`} rows={group.rules.toSorted((a, b) => Number(isFailing(b)) - Number(isFailing(a)))} columns={columns(group)} id={(rule, at) => `${rule.name} ${at}`} />
-                </Card>
-              ))}
+              {found.map(({ named }) => {
+                const group = named[0]!;
+                const key = `${group.cluster?.name} ${group.file} ${group.name}`;
+                return named.length > 1 ? <NamesakeCard key={key} groups={named} isMeant={isMeant} /> : <GroupCard key={key} group={group} isMeant={isMeant} />;
+              })}
             </>
           );
         }}

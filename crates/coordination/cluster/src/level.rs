@@ -129,6 +129,8 @@ impl ClusterLevel {
     pub const METADATA_EXPIRY: Self = Self(7);
     /// Since this level a shard keeps the positions of the receivers of remote write from storage.
     pub const SEND_POSITIONS: Self = Self(7);
+    /// Since this level all queriers can tell which metrics of a rule have no series.
+    pub const MISSING_METRICS: Self = Self(8);
     /// Since this level a position has spans to send again or to skip, and knows whether its receiver reports counts.
     pub const SEND_ORDERS: Self = Self(8);
     /// Since this level a series with only late samples stays out of the main head.

@@ -24,7 +24,7 @@ pub(crate) use history::{
 };
 pub(crate) use query::{EvaluateFlags, QueryOutput, TopFlags};
 pub(crate) use recover::{RecoverBucketFlags, RecoverCommand, RecoverDiskFlags, RecoverFlags};
-pub(crate) use rules::{ListRulesFlags, RulerApiFlags, RulesCommand, SyncRulesFlags};
+pub(crate) use rules::{BlindRulesFlags, ListRulesFlags, RulerApiFlags, RulesCommand, SyncRulesFlags};
 pub(crate) use test_rules::{TestCommand, TestFlags, TestRulesFlags};
 pub(crate) use tools::{
     BlockCommand, BlockFlags, BlockSourceFlags, BucketCommand, BucketFlags, CheckAlertmanagerConfigFlags,
@@ -64,7 +64,7 @@ pub enum ToolCommand {
     Check(CheckCommand),
     /// Check an installation before it starts: configuration, bucket, Kubernetes, remote clusters
     Doctor(DoctorFlags),
-    /// List, diff and sync rule groups through the ruler API, like mimirtool rules
+    /// List, diff and sync rule groups through the ruler API, like mimirtool rules, and find blind rules
     #[command(subcommand)]
     Rules(RulesCommand),
     /// Run unit tests for rules, like promtool test

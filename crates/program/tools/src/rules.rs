@@ -1,8 +1,9 @@
-//! `norn rules`: lists the groups of the ruler API, and makes them equal to some rule files.
+//! `norn rules`: lists the groups of the ruler API, and makes them equal to some rule files. It also lists `blind` rules.
 //!
 //! A sync checks all `files`, finds the `changes`, uploads, and deletes last. So one that fails midway has deleted no group whose
 //! replacement is missing.
 
+mod blind;
 mod changes;
 mod files;
 
@@ -35,6 +36,7 @@ pub(crate) fn run(command: &RulesCommand) -> Result<(), FatalError> {
         RulesCommand::Print(flags) => print(flags, out).await,
         RulesCommand::Diff(flags) => diff(flags, out).await,
         RulesCommand::Sync(flags) => sync(flags, out).await,
+        RulesCommand::Blind(flags) => blind::run(flags, out).await,
     })
 }
 

@@ -17,8 +17,8 @@ use crate::params::{Params, parse_bool};
 use crate::query::clusters;
 use crate::query_api::QueryApi;
 use crate::sources::{
-    ActiveAlert, AlertList, Alertmanagers, GroupCluster, GroupScope, MissingResults, Rule, RuleGroup,
-    RuleGroups, RuleKind, own_rules,
+    ActiveAlert, AlertList, Alertmanagers, BlindSpots, GroupCluster, GroupScope, MissingResults, Rule,
+    RuleGroup, RuleGroups, RuleKind, own_rules,
 };
 
 /// Which rules are asked for; an empty list leaves nothing out.
@@ -308,6 +308,8 @@ struct RuleJson<'a> {
     health: &'a str,
     #[serde(skip_serializing_if = "as_json::is_default")]
     last_error: &'a str,
+    #[serde(flatten)]
+    blind_spots: &'a BlindSpots,
     #[serde(serialize_with = "as_json::finite")]
     evaluation_time: f64,
     #[serde(serialize_with = "as_json::rfc3339")]
@@ -326,6 +328,7 @@ impl<'a> RuleJson<'a> {
             labels: shows_labels.then_some(&rule.labels),
             health: &rule.health,
             last_error: &rule.last_error,
+            blind_spots: &rule.blind_spots,
             evaluation_time: rule.evaluation_seconds,
             last_evaluation: rule.last_evaluation_ms,
             kind: &rule.kind,

@@ -1,11 +1,12 @@
 //! The flags of `norn rules`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use server::cli::HttpFlags;
+use server::cli::{HttpFlags, duration_or_zero};
 
-/// What to do with the uploaded rule groups.
+/// What to do with the rule groups of a server.
 #[derive(Debug, Subcommand)]
 pub enum RulesCommand {
     /// List the uploaded rule groups
@@ -16,6 +17,33 @@ pub enum RulesCommand {
     Diff(SyncRulesFlags),
     /// Upload and delete groups until the namespaces of some rule files equal those files
     Sync(SyncRulesFlags),
+    /// List the running rules that lack a metric or had a warning; exit with 1 if there are any, and with 2 if that is not known
+    Blind(BlindRulesFlags),
+}
+
+/// Flags of `norn rules blind`.
+#[derive(Args, Debug)]
+pub struct BlindRulesFlags {
+    /// URL of a querier
+    #[arg(long = "url", value_name = "URL", default_value = "http://127.0.0.1:9090")]
+    pub(crate) url: String,
+    /// Tenant to send as X-Scope-OrgID [default: that of the credentials]
+    #[arg(long = "tenant", value_name = "NAME")]
+    pub(crate) tenant: Option<String>,
+    /// Only the rules of this cluster; may be repeated
+    #[arg(long = "cluster", value_name = "NAME")]
+    pub(crate) clusters: Vec<String>,
+    /// Only the groups of this name, which must exist; may be repeated
+    #[arg(long = "group", value_name = "NAME")]
+    pub(crate) groups: Vec<String>,
+    /// Metric that may be missing; may be repeated
+    #[arg(long = "ignore-metric", value_name = "NAME")]
+    pub(crate) ignored_metrics: Vec<String>,
+    /// How long to wait until all rules are checked
+    #[arg(long = "wait", value_name = "DURATION", value_parser = duration_or_zero, default_value = "2m")]
+    pub(crate) wait: Duration,
+    #[command(flatten)]
+    pub(crate) http: HttpFlags,
 }
 
 /// Where the ruler API is, and whose groups are meant.

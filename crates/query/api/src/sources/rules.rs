@@ -109,6 +109,21 @@ pub struct Alertmanagers {
     pub warnings: Vec<String>,
 }
 
+/// What a rule cannot see.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BlindSpots {
+    /// Those of its last evaluation, such as that a cluster was left out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// The metrics that it names, and that have no series.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_metrics: Vec<String>,
+    /// Whether `missing_metrics` is known.
+    #[serde(rename = "metricsChecked", skip_serializing_if = "as_json::is_default")]
+    pub is_checked: bool,
+}
+
 /// Rule with the result of its last evaluation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Rule {
@@ -126,6 +141,8 @@ pub struct Rule {
     pub health: String,
     /// Why the last evaluation failed, or empty.
     pub last_error: String,
+    /// They leave `health` as it is.
+    pub blind_spots: BlindSpots,
     /// When it was last evaluated, ms; 0 before the first time.
     pub last_evaluation_ms: TimestampMs,
     /// Duration of the last evaluation.

@@ -76,8 +76,10 @@ fn keep_own(rule: &mut Rule, caller: &Caller, wanted: AlertList) -> bool {
     let own = caller.own();
     let is_own = own.contains(|label| rule.labels.get(label).map(String::as_str));
     if !is_own {
-        // An error may name any series.
+        // An error or a warning may name any series, and a missing metric tells of all tenants.
         rule.last_error.clear();
+        rule.blind_spots.warnings.clear();
+        rule.blind_spots.missing_metrics.clear();
     }
     let RuleKind::Alerting { state, alerts, .. } = &mut rule.kind else { return is_own };
     let mut kept = alerts.take().unwrap_or_default();

@@ -1,0 +1,120 @@
+//! `norn rules blind`: lists what the running rules cannot see, as `/api/v1/rules` reports it.
+//!
+//! It succeeds only if every rule is known not to be blind.
+
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use server::client::ServerAddress;
+use server::fatal::FatalError;
+
+use crate::cli::BlindRulesFlags;
+use crate::tools::EarlyStop;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What one list of rules shows.
+#[derive(Default)]
+struct BlindReport {
+    rules: usize,
+    /// A line for each blind rule.
+    blind: Vec<String>,
+    /// A line for each reason why there may be more.
+    unknown: Vec<String>,
+}
+
+pub(super) async fn run(flags: &BlindRulesFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
+    // Trouble has the exit code 2, since 1 means that rules are blind.
+    let report = wait_for_report(flags).await.map_err(FatalError::usage)?;
+    // A closed pipe must not turn a finding into success.
+    let printed = report.print(out);
+    if !report.blind.is_empty() {
+        Err(FatalError::reported(1).into())
+    } else if !report.unknown.is_empty() {
+        Err(FatalError::reported(2).into())
+    } else {
+        Ok(printed?)
+    }
+}
+
+async fn wait_for_report(flags: &BlindRulesFlags) -> Result<BlindReport, FatalError> {
+    let mut server = ServerAddress::new(&flags.url, &flags.http)?.retrying_first_contact();
+    if let Some(tenant) = &flags.tenant {
+        server = server.with_tenant(tenant)?;
+    }
+    let clusters = flags.clusters.join(",");
+    let mut parameters = vec![("exclude_alerts", "true"), ("clusters", clusters.as_str())];
+    parameters.extend(flags.groups.iter().map(|group| ("rule_group[]", group.as_str())));
+    let began = Instant::now();
+    loop {
+        let body = server.get("/api/v1/rules", &parameters).await?;
+        let response = serde_json::from_slice(&body)
+            .map_err(|error| FatalError::failed(format!("the answer is not JSON: {error}: correct --url")))?;
+        let report = BlindReport::from_response(&response, flags);
+        if report.unknown.is_empty() || began.elapsed() >= flags.wait {
+            return Ok(report);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl BlindReport {
+    fn from_response(response: &Value, flags: &BlindRulesFlags) -> Self {
+        let mut report = Self { unknown: list_texts(&response["warnings"]), ..Self::default() };
+        let groups = list_items(&response["data"]["groups"]);
+        for group in groups {
+            for rule in list_items(&group["rules"]) {
+                report.add_rule(group, rule, &flags.ignored_metrics);
+            }
+        }
+        for name in
+            flags.groups.iter().filter(|name| groups.iter().all(|group| group["name"] != name.as_str()))
+        {
+            report.unknown.push(format!("there is no group {name:?}: correct --group"));
+        }
+        if groups.is_empty() && report.unknown.is_empty() {
+            report.unknown.push("there are no rules: check --url and --tenant".to_owned());
+        }
+        report
+    }
+
+    fn add_rule(&mut self, group: &Value, rule: &Value, ignored_metrics: &[String]) {
+        self.rules += 1;
+        // The file of another cluster's group begins with the name of that cluster.
+        let location = format!("file {}, group {}, rule {}", group["file"], group["name"], rule["name"]);
+        let missing = list_texts(&rule["missingMetrics"])
+            .into_iter()
+            .filter(|metric| !ignored_metrics.contains(metric));
+        let mut reasons: Vec<String> =
+            missing.map(|metric| format!("the metric {metric:?} has no series")).collect();
+        reasons.extend(list_texts(&rule["warnings"]));
+        if !reasons.is_empty() {
+            self.blind.push(format!("{location}: {}", reasons.join("; ")));
+        } else if let Some(error) = rule["lastError"].as_str() {
+            self.unknown.push(format!("{location}: it fails: {error}"));
+        } else if rule["metricsChecked"].is_null() {
+            self.unknown.push(format!(
+                "{location}: its metrics are not checked yet: raise --wait, or see its ruler's log"
+            ));
+        }
+    }
+
+    fn print(&self, out: &mut dyn Write) -> io::Result<()> {
+        for (verdict, lines) in [("blind", &self.blind), ("unknown", &self.unknown)] {
+            for line in lines {
+                writeln!(out, "{verdict}: {}", line.replace(char::is_control, " "))?;
+            }
+        }
+        let doubt = if self.unknown.is_empty() { "" } else { ", and perhaps more" };
+        writeln!(out, "Blind rules: {} of {}{doubt}.", self.blind.len(), self.rules)
+    }
+}
+
+fn list_items(array: &Value) -> &[Value] {
+    array.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+fn list_texts(array: &Value) -> Vec<String> {
+    list_items(array).iter().filter_map(Value::as_str).map(str::to_owned).collect()
+}

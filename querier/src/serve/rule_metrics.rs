@@ -1,0 +1,133 @@
+//! The gRPC service that tells a ruler which metrics of its rules have no series.
+//!
+//! It reads only indexes, with each rule's scope and tenant. It takes no permit or memory of rules, and does not count as usage.
+//! A metric is missing only if everything that the rule reads has answered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use access::{Caller, FollowedTenants};
+use api::{ApiError, Completeness, Queries, ReadScope};
+use model::labels::METRIC_NAME;
+use model::{ErrorKind, Matcher, TimeRange};
+use proto::query::rule_metrics_server::RuleMetrics;
+use proto::query::{MissingMetrics, MissingRequest, MissingResponse, NamedMetrics};
+use storage::{LabelRequest, StorageError};
+use tonic::{Request, Response, Status};
+
+use super::rules::caller;
+use crate::clusters::{ClusterSet, RuleViews};
+
+/// A metric with a sample of this age is never missing, so a restart of its target shows nothing. Heads usually hold that much.
+const RECENT_MS: i64 = 3_600_000;
+
+pub(crate) struct RuleMetricsService {
+    pub(crate) queries: Arc<Queries>,
+    pub(crate) clusters: Arc<ClusterSet>,
+    pub(crate) tenants: FollowedTenants,
+}
+
+/// The work for one request.
+struct MetricSearch<'a> {
+    service: &'a RuleMetricsService,
+    request: &'a MissingRequest,
+    caller: Caller,
+}
+
+#[tonic::async_trait]
+impl RuleMetrics for RuleMetricsService {
+    async fn missing(&self, request: Request<MissingRequest>) -> Result<Response<MissingResponse>, Status> {
+        let request = request.get_ref();
+        let search =
+            MetricSearch { service: self, request, caller: caller(request.tenant.clone(), &self.tenants)? };
+        // Rules that read the same clusters share one lookup. Usually all do.
+        let mut by_clusters: BTreeMap<Vec<String>, Vec<usize>> = BTreeMap::new();
+        for (index, rule) in request.rules.iter().enumerate() {
+            by_clusters.entry(search.choose_views(rule).list_clusters()).or_default().push(index);
+        }
+        let mut rules = vec![MissingMetrics::default(); request.rules.len()];
+        for indexes in by_clusters.into_values() {
+            let metrics = indexes.iter().flat_map(|index| &request.rules[*index].metrics).cloned().collect();
+            let not_recent = search.keep_missing(&request.rules[indexes[0]], metrics, RECENT_MS).await;
+            for index in indexes {
+                match &not_recent {
+                    Ok(not_recent) => match search.finish_rule(&request.rules[index], not_recent).await {
+                        Ok(metrics) => rules[index].metrics = Vec::from_iter(metrics),
+                        Err(error) => rules[index].error = error.to_string(),
+                    },
+                    Err(error) => rules[index].error = error.to_string(),
+                }
+            }
+        }
+        Ok(Response::new(MissingResponse { rules }))
+    }
+}
+
+impl<'a> MetricSearch<'a> {
+    fn choose_views(&self, rule: &'a NamedMetrics) -> RuleViews<'a> {
+        RuleViews {
+            clusters: &self.service.clusters,
+            scope: self.request.scope(),
+            is_partial: false,
+            query: &rule.query,
+        }
+    }
+
+    /// Returns the missing metrics of one rule, given those without a recent sample.
+    async fn finish_rule(
+        &self,
+        rule: &'a NamedMetrics,
+        not_recent: &BTreeSet<String>,
+    ) -> Result<BTreeSet<String>, ApiError> {
+        let mut metrics: BTreeSet<String> =
+            rule.metrics.iter().filter(|metric| not_recent.contains(*metric)).cloned().collect();
+        if rule.reach_ms > RECENT_MS {
+            metrics = self.keep_missing(rule, metrics, rule.reach_ms).await?;
+        }
+        if !metrics.is_empty() && !self.choose_views(rule).lists_all_series() {
+            return Err(StorageError::new(
+                ErrorKind::Unavailable,
+                "a server of remote_read may have its metrics",
+            )
+            .into());
+        }
+        Ok(metrics)
+    }
+
+    /// Returns those of `metrics` that have no series of at most this age in the clusters of a rule.
+    async fn keep_missing(
+        &self,
+        rule: &'a NamedMetrics,
+        mut metrics: BTreeSet<String>,
+        age_ms: i64,
+    ) -> Result<BTreeSet<String>, ApiError> {
+        // A request without selectors would list all metrics.
+        if metrics.is_empty() {
+            return Ok(metrics);
+        }
+        let time_ms = self.request.time_ms;
+        let request = &LabelRequest {
+            selectors: metrics
+                .iter()
+                .map(|metric| vec![Matcher::equal(METRIC_NAME, metric.as_str())])
+                .collect(),
+            range: TimeRange::from_ms(time_ms.saturating_sub(age_ms), time_ms),
+            limit: None,
+        };
+        let views = self.choose_views(rule);
+        let scope = ReadScope::new(&self.caller, Completeness::Exact);
+        let read = self.service.queries.read_from(&views, scope, |view| async move {
+            Ok(view.label_values(METRIC_NAME, request).await?)
+        });
+        let mut names = read.await?;
+        for name in &names.values {
+            metrics.remove(name);
+        }
+        match names.warnings.pop() {
+            Some(warning) if !metrics.is_empty() => {
+                Err(StorageError::new(ErrorKind::Unavailable, warning).into())
+            }
+            _ => Ok(metrics),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Finds the metrics without which a rule is blind. Pure.
+
+use std::collections::BTreeSet;
+
+use promql::Expr;
+use promql::ast::{AtModifier, DurationSpec, NodeKind};
+
+use crate::inputs::find_exact_name;
+
+/// How many metrics of one rule are looked up.
+const METRICS_MAX: usize = 100;
+/// These have no series while all is well.
+const ALERT_METRICS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
+
+/// The metrics that a rule names exactly, and expects to exist.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct NeededMetrics {
+    /// Sorted, each once.
+    pub(crate) names: Vec<String>,
+    /// The largest sum of the ranges and offsets around one of them.
+    pub(crate) reach_ms: i64,
+}
+
+impl NeededMetrics {
+    pub(crate) fn from_expr(expr: &Expr) -> Self {
+        let mut needed = BTreeSet::new();
+        let mut exempt = BTreeSet::from(ALERT_METRICS.map(str::to_owned));
+        let mut reach_ms_max = 0;
+        // By node: how far back its parents read, or `None` if one of them exempts it.
+        let mut outer_ms = vec![Some(0_i64); expr.nodes().count()];
+        for (id, node) in expr.nodes().rev() {
+            let reach_ms = outer_ms[id.index()]
+                .zip(measure_reach(&node.kind))
+                .map(|(outer, own)| outer.saturating_add(own));
+            node.for_each_child(|child| outer_ms[child.index()] = reach_ms);
+            let NodeKind::Selector(selector) = &node.kind else { continue };
+            let names = if reach_ms.is_some() { &mut needed } else { &mut exempt };
+            names.extend(find_exact_name(&selector.matchers));
+            reach_ms_max = reach_ms_max.max(reach_ms.unwrap_or(0));
+        }
+        // `x == 0 or absent(x)` notices that `x` is gone, so an exemption holds for the whole rule.
+        Self {
+            names: needed.difference(&exempt).take(METRICS_MAX).cloned().collect(),
+            reach_ms: reach_ms_max,
+        }
+    }
+}
+
+/// Returns how much further back a node reads than its parent; `None` if it asks for absence, or reads a fixed or later time.
+fn measure_reach(kind: &NodeKind) -> Option<i64> {
+    match kind {
+        NodeKind::Call(function, _) if matches!(function.name, "absent" | "absent_over_time") => None,
+        NodeKind::Range(_, range) => resolve_ms(range),
+        NodeKind::Selector(selector) => measure_shift(selector.at, selector.offset.as_ref()),
+        NodeKind::Subquery(subquery) => {
+            resolve_ms(&subquery.range)?.checked_add(measure_shift(subquery.at, subquery.offset.as_ref())?)
+        }
+        _ => Some(0),
+    }
+}
+
+fn measure_shift(at: Option<AtModifier>, offset: Option<&DurationSpec>) -> Option<i64> {
+    if matches!(at, Some(AtModifier::Time(_))) { None } else { offset.map_or(Some(0), resolve_ms) }
+}
+
+fn resolve_ms(duration: &DurationSpec) -> Option<i64> {
+    duration.resolve(0, 0).ok().filter(|duration_ms| *duration_ms >= 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_needs_the_metrics_that_it_names_unless_it_expects_their_absence() {
+        for (query, names, reach_minutes) in [
+            ("b{code='500'} / b + {'a.b'}", "a.b b", 0),
+            ("max_over_time(rate(a[5m] offset 1m)[1h:] offset 1h) > b", "a b", 126),
+            ("absent(sum(a)) or absent_over_time(b[1d]) or c", "c", 0),
+            ("a == 0 or absent(a)", "", 0),
+            ("a unless ALERTS", "a", 0),
+            ("{__name__=~'a|b'} or {job='c'} or vector(1)", "", 0),
+            ("a @ 100 + b offset -1h + c @ end() + max_over_time(d[1h:] @ 100)", "c", 0),
+        ] {
+            let needed = NeededMetrics::from_expr(&promql::parse(query).expect("a valid query"));
+            assert_eq!(
+                (needed.names.join(" ").as_str(), needed.reach_ms),
+                (names, reach_minutes * 60_000),
+                "{query}"
+            );
+        }
+    }
+}

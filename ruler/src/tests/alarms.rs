@@ -1,0 +1,51 @@
+//! What a ruler tells the cluster about the alarms of its groups.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use cluster::MemberRole;
+use model::ErrorKind;
+use proto::error::status;
+
+use super::support::{RulerBench, pass_seconds, stop, until};
+
+#[tokio::test(start_paused = true)]
+async fn an_alarm_stays_undecided_until_the_next_ruler_has_evaluated_the_group() {
+    let bench = RulerBench::new("groups: [{name: g, interval: 3m, rules: [{alert: A, expr: up}]}]").await;
+    bench.raise_level().await;
+    let is_broken = Arc::new(AtomicBool::new(true));
+    let fails = Arc::clone(&is_broken);
+    bench
+        .add_querier("q", move |_, _| {
+            if fails.load(Ordering::Relaxed) {
+                Err(status(ErrorKind::Invalid, "broken"))
+            } else {
+                Ok(Vec::new())
+            }
+        })
+        .await;
+    let observer = bench.control.session(MemberRole::Alertmanager, "observer").await;
+    let list_texts = |alarm: &str| -> Vec<String> {
+        observer
+            .alarm_causes()
+            .into_iter()
+            .filter(|cause| cause.alarm == alarm)
+            .map(|cause| cause.text)
+            .collect()
+    };
+    let (first, _ruler) = bench.start("first").await;
+    until(|| list_texts("NornRulesFailing").iter().any(|text| text.contains("broken"))).await;
+    stop(first).await;
+
+    let (second, ruler) = bench.start("second").await;
+    pass_seconds(30).await;
+    let group = ruler.groups().remove(0);
+    assert!(group.held && group.last_evaluation_ms.is_none(), "{group:?}");
+    assert_eq!(list_texts("NornRulesFailing"), [""]);
+    assert_eq!(list_texts("NornRulesNotEvaluated"), [""]);
+
+    is_broken.store(false, Ordering::Relaxed);
+    until(|| observer.alarm_causes().is_empty()).await;
+    assert!(ruler.groups()[0].last_evaluation_ms.is_some());
+    stop(second).await;
+}
