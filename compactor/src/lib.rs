@@ -30,6 +30,7 @@
 //! its successor uploads the same block under the same name and publishes it; a compactor uploads only under names
 //! reserved by its claim, which become orphans if the job ends without them.
 
+mod agreement;
 mod assess;
 mod config;
 mod erase;

@@ -11,6 +11,8 @@ service::metrics! {
     pub(crate) struct CompactorMetrics in "norn_compactor" {
         /// 1 while this compactor is the one that works
         pub(crate) lease_held: Gauge = "lease_held",
+        /// Settings of the retention that wait until the compactors agree
+        pub(crate) settings_waiting: Gauge = "retention_settings_waiting",
         /// Rounds begun under the lease
         pub(crate) rounds: Counter = "rounds",
         /// Rounds that ended early

@@ -16,8 +16,9 @@ use session::{AlarmCheck, ClusterSession, SessionError};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use crate::agreement::AllowedRetention;
 use crate::metrics::CompactorMetrics;
-use crate::plan::COMMAND_BLOCKS_MAX;
+use crate::plan::{COMMAND_BLOCKS_MAX, ConfiguredRetention};
 use crate::{CompactorConfig, CompactorError, plan};
 
 /// Lease for tombstoning and purging blocks.
@@ -63,11 +64,9 @@ impl RetentionWorker {
     }
 
     async fn run_rounds(&self) {
-        let settings = self.session.shared_settings();
-        settings.report("the retention", &self.config.retention);
-        settings.report("norn.storage.retention_rules", &self.config.selector_rules);
-        settings.report("the downsampling", &self.config.downsampling);
         self.session.wait_joined().await;
+        // The first heartbeat tells whether the compactors agree.
+        self.session.shared_settings().wait_until(|_| true).await;
         loop {
             let held = self.session.hold_lease(LEASE).await;
             self.metrics.lease_held.set(1);
@@ -78,6 +77,7 @@ impl RetentionWorker {
             }
             self.metrics.lease_held.set(0);
             self.metrics.dropped_share.set(0.0);
+            self.metrics.settings_waiting.set(0);
             info!(lease = LEASE, "retention on standby");
         }
     }
@@ -93,9 +93,18 @@ impl RetentionWorker {
             self.session.alarm_check(Alarm::DeletionsFailing, self.config.interval * ROUNDS_BEFORE_ALARM);
         // The first round takes minutes if the bucket hangs.
         alarm.report_undecided();
+        let settings = self.session.shared_settings();
         loop {
             let seen = self.session.state();
-            match self.round(fence, TimestampMs::now(), &mut alarm).await {
+            let allowed = AllowedRetention::new(&self.config, &seen, settings);
+            self.metrics.settings_waiting.set(allowed.waiting.len() as i64);
+            for &setting in &allowed.waiting {
+                warn!(
+                    setting,
+                    "setting not applied until all running compactors, and more than half of all, have it; see norn doctor"
+                );
+            }
+            match self.round(&seen, &allowed, fence, TimestampMs::now(), &mut alarm).await {
                 Ok(()) => {
                     self.metrics.last_success.set(TimestampMs::now().whole_seconds());
                 }
@@ -110,27 +119,30 @@ impl RetentionWorker {
                     || state.retention != seen.retention
                     || state.catalogue.selector_retention() != seen.catalogue.selector_retention()
             });
-            drop(tokio::time::timeout(self.config.interval, changed).await);
+            tokio::select! {
+                _ = tokio::time::timeout(self.config.interval, changed) => {}
+                () = settings.wait_until(|settings| allowed.waiting.iter().any(|name| settings.is_agreed(name))) => {}
+            }
         }
     }
 
     async fn round(
         &self,
+        state: &ControlState,
+        allowed: &AllowedRetention<'_>,
         fence: &LeaseFence,
         now_ms: TimestampMs,
         alarm: &mut AlarmCheck,
     ) -> Result<(), CompactorError> {
-        let state = self.session.state();
         self.metrics.rounds.inc();
-        self.note(&state);
-        if let Some(command) = plan::selector_rules_change(&state, &self.config.selector_rules, now_ms, fence)
-        {
+        self.note(state);
+        if let Some(command) = plan::selector_rules_change(state, allowed.selector_rules, now_ms, fence) {
             self.commit("setting retention rules", &command).await?;
-            self.report(&command, &state);
+            self.report(&command, state);
             // Blocks may have come back, so the rest is planned in the next round, which starts at once.
             return Ok(());
         }
-        self.retain(&state, now_ms, fence).await?;
+        self.retain(state, &allowed.retention, now_ms, fence).await?;
         let failure = self.collect(&state.catalogue, now_ms, fence).await?;
         alarm.report(failure.map(|error| service::chain(&error)));
         Ok(())
@@ -163,11 +175,12 @@ impl RetentionWorker {
     async fn retain(
         &self,
         state: &ControlState,
+        retention: &ConfiguredRetention,
         now_ms: TimestampMs,
         fence: &LeaseFence,
     ) -> Result<(), CompactorError> {
         let delay_ms = millis(self.config.deletion_delay);
-        let round = plan::retention_round(state, &self.config.retention, now_ms, delay_ms, fence);
+        let round = plan::retention_round(state, retention, now_ms, delay_ms, fence);
         self.metrics.blocks_awaiting.set(round.awaited as i64);
         for command in &round.commands {
             self.commit("applying retention", command).await?;

@@ -138,10 +138,13 @@ fn holder(state: &ControlState) -> Option<NodeId> {
 }
 
 async fn until_deletion_alarms(context: &ServiceContext, count: u32) {
-    let line = format!("norn_alarm_causes{{alarm=\"NornDeletionsFailing\"}} {count}\n");
-    until(&line, async || {
+    until_metric(context, &format!("norn_alarm_causes{{alarm=\"NornDeletionsFailing\"}} {count}\n")).await;
+}
+
+async fn until_metric(context: &ServiceContext, line: &str) {
+    until(line, async || {
         let metrics = context.metrics().encode();
-        if metrics.contains(&line) { Ok(()) } else { Err(metrics) }
+        if metrics.contains(line) { Ok(()) } else { Err(metrics) }
     })
     .await;
 }
@@ -245,6 +248,34 @@ async fn one_compactor_works_and_another_takes_over() {
     bench.publish(2, Duration::ZERO);
     let state = bench.control.wait(|state| blocks(state) == [(1, false), (2, true)]).await;
     assert_eq!(state.leases[LEASE].epoch, epoch);
+    stop(second).await;
+}
+
+#[tokio::test]
+async fn a_shorter_retention_waits_until_the_compactors_agree() {
+    let bench = RetentionBench::new();
+    bench.control.raise_level();
+    bench.publish(1, 3 * HOUR);
+    bench.publish(2, Duration::ZERO);
+    let selector_rules = vec![SelectorRule { matchers: Vec::new(), keep_ms: Some(60_000) }];
+    let shorter = CompactorConfig { selector_rules, ..bench.config(Some(HOUR)) };
+    let first = bench.start("c-0", bench.config(Some(4 * HOUR))).await;
+    let in_force = bench.control.wait(|state| state.retention.is_some()).await.retention;
+    let second = bench.start("c-1", shorter.clone()).await;
+    stop(first).await;
+    until_metric(&second, "norn_compactor_retention_settings_waiting 2\n").await;
+    let first = bench.start("c-0", bench.config(Some(4 * HOUR))).await;
+    bench.control.wait(|state| state.live(MemberRole::Compactor).count() == 2).await;
+    // Retention goes on meanwhile, as it was.
+    bench.publish(3, 5 * HOUR);
+    let state = bench.control.wait(|state| blocks(state).contains(&(3, false))).await;
+    assert_eq!(blocks(&state), [(1, true), (2, true), (3, false)]);
+    assert!(state.retention == in_force && state.catalogue.selector_retention().is_none());
+    stop(first).await;
+    let first = bench.start("c-0", shorter).await;
+    let state = bench.control.wait(|state| blocks(state).contains(&(1, false))).await;
+    assert!(state.catalogue.selector_retention().is_some());
+    stop(first).await;
     stop(second).await;
 }
 

@@ -30,7 +30,7 @@ use consensus::RaftGroup;
 use control::{AlertFeed, ControlFeed, ControlPlane};
 use object_store::ObjectStore;
 use service::ServiceContext;
-use session::ClusterSession;
+use session::{ClusterSession, MedianSetting};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -97,6 +97,7 @@ pub(crate) struct ClusterBucket {
     pub(crate) metrics: BucketMetrics,
     pub(crate) control: RaftGroup,
     pub(crate) feed: Arc<ControlFeed>,
+    session: Arc<ClusterSession>,
     /// A directory for objects on their way.
     pub(crate) spool_dir: PathBuf,
     /// Ends the regular rounds of shipping, so that the last one before a stop runs alone.
@@ -107,6 +108,7 @@ impl ClusterBucket {
     pub(crate) fn new(
         ingester: &IngesterConfig,
         plane: &ControlPlane,
+        session: Arc<ClusterSession>,
         spool_dir: PathBuf,
         context: &ServiceContext,
     ) -> Self {
@@ -121,7 +123,32 @@ impl ClusterBucket {
         let fence = Arc::new(fence);
         let manifests = Arc::new(ManifestStore::new(objects.clone(), fence.clone(), metrics.clone()));
         let end_of_rounds = CancellationToken::new();
-        Self { objects, config, fence, manifests, metrics, control, feed, spool_dir, end_of_rounds }
+        Self { objects, config, fence, manifests, metrics, control, feed, session, spool_dir, end_of_rounds }
+    }
+
+    /// Returns how often logs are shipped; `None` for never. It is this ingester's own interval until that of the cluster is known.
+    pub(crate) fn shipping_interval(&self) -> Option<Duration> {
+        match self.session.shared_settings().median(MedianSetting::ShippingIntervalMs) {
+            None => self.config.shipping_interval,
+            Some(MedianSetting::NEVER) => None,
+            Some(interval_ms) => Some(Duration::from_millis(interval_ms)),
+        }
+    }
+
+    /// Returns the interval as well, but `None` only once the cluster is known to ship no logs. Cancel-safe.
+    pub(crate) async fn confirm_shipping_interval(&self) -> Option<Duration> {
+        if self.config.shipping_interval.is_none() {
+            let settings = self.session.shared_settings();
+            settings
+                .wait_until(|settings| settings.median(MedianSetting::ShippingIntervalMs).is_some())
+                .await;
+        }
+        self.shipping_interval()
+    }
+
+    /// Waits until shipping is turned on. Cancel-safe.
+    pub(crate) async fn wait_for_shipping(&self) {
+        self.session.shared_settings().wait_until(|_| self.shipping_interval().is_some()).await;
     }
 
     /// Returns the store for publishing blocks.
@@ -130,19 +157,14 @@ impl ClusterBucket {
     }
 
     /// Spawns the workers that belong to no shard.
-    pub(crate) fn start(
-        &self,
-        context: &ServiceContext,
-        session: Arc<ClusterSession>,
-        shards: Arc<HostedShards>,
-        alerts: Arc<AlertFeed>,
-    ) {
+    pub(crate) fn start(&self, context: &ServiceContext, shards: Arc<HostedShards>, alerts: Arc<AlertFeed>) {
         if self.config.is_read_only {
             tracing::warn!(
                 "the bucket is read-only: pushes are refused, and results of scrapes and rules are never published"
             );
             return;
         }
+        let session = self.session.clone();
         let keeper = BucketKeeper { bucket: self.clone(), gate: context.gate("bucket"), session, shards };
         context.spawn("bucket keeper", keeper.run(context.shutdown()));
         let writer = ManifestWriter { bucket: self.clone() };

@@ -134,7 +134,7 @@ impl IngesterRole {
         let reads = ReadAdmission { node, shards: shards.clone(), addresses: addresses.clone() };
         let store = Arc::new(StoreService::new(reads, config.engine.clone(), series_use.clone()));
         Ok(Self {
-            bucket: ClusterBucket::new(&config, &control, chunks_dir.clone(), context),
+            bucket: ClusterBucket::new(&config, &control, session.clone(), chunks_dir.clone(), context),
             series_use,
             room: HeadsRoom::new(config.heads_bytes_max, config.heads_ceiling_bytes, shards.clone()),
             store,
@@ -164,6 +164,7 @@ impl IngesterRole {
         let copier = DeleteCopier::new(self.session.clone(), self.bucket.guarded(), self.chunks_dir.clone());
         let screen = BatchScreen {
             labels_bytes_max: self.config.series_labels_bytes_max,
+            session: self.session.clone(),
             room: self.room.clone(),
             metrics: self.metrics.limits.clone(),
         };
@@ -260,12 +261,7 @@ impl IngesterRole {
             reasons: self.metrics.stopped_replicas.clone(),
         };
         unreadable.watch("the control group".to_owned(), self.control.group.clone(), shutdown());
-        self.bucket.start(
-            &self.context,
-            self.session.clone(),
-            self.shards.clone(),
-            self.control.alerts.clone(),
-        );
+        self.bucket.start(&self.context, self.shards.clone(), self.control.alerts.clone());
         let shards = ShardHost {
             node: self.node,
             context: self.context.clone(),

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::growth::GrowthRule;
 use cluster::{ClusterLevel, ClusterSettings, ControlCommand, SeriesLimits, WantedSettings};
 use model::TimestampMs;
-use session::ClusterSession;
+use session::{ClusterSession, MedianSetting};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -45,12 +46,38 @@ impl SettingsRequest {
 pub(crate) fn report_shared(config: &IngesterConfig, session: &ClusterSession) {
     let settings = session.shared_settings();
     settings.report(SeriesLimits::KEY, &config.limits.clone().unwrap_or_default());
-    settings.report("norn.cluster.replace_after", &config.replace_after());
-    settings.report("norn.cluster.raise_level_after", &config.raise_level_after());
-    settings.report("norn.cluster.split_series", &config.norn.cluster.split_series);
-    settings.report("norn.storage.series_labels_size", &config.series_labels_bytes_max);
-    settings.report("norn.storage.log_shipping_interval", &config.bucket.shipping_interval);
     settings.report("norn.storage.read_only_bucket", &config.bucket.is_read_only);
+    settings.report("norn.cluster.election_timeout", &config.election_timeout());
+    let millis = |duration: Duration| duration.as_millis() as u64;
+    let split_series = config.norn.cluster.split_series.unwrap_or(cluster::split::SERIES_MAX);
+    for (setting, value) in [
+        (MedianSetting::ReplaceAfterMs, millis(config.replace_after())),
+        (MedianSetting::RaiseLevelAfterMs, millis(config.raise_level_after())),
+        (MedianSetting::SplitSeries, if split_series == 0 { MedianSetting::NEVER } else { split_series }),
+        (MedianSetting::Shards, u64::from(config.norn.cluster.shards.unwrap_or(0))),
+        (MedianSetting::SeriesLabelsBytes, config.series_labels_bytes_max as u64),
+        (
+            MedianSetting::ShippingIntervalMs,
+            config.bucket.shipping_interval.map_or(MedianSetting::NEVER, millis),
+        ),
+    ] {
+        settings.report_number(setting, value);
+    }
+}
+
+/// Returns when shards are split; `None` while that is unknown, since shards never merge.
+pub(crate) fn find_growth_rule(session: &ClusterSession) -> Option<GrowthRule> {
+    let settings = session.shared_settings();
+    Some(GrowthRule {
+        series_max: settings.median(MedianSetting::SplitSeries)?,
+        shards_min: settings.median(MedianSetting::Shards)? as usize,
+    })
+}
+
+/// Returns how large the labels of a new series may be: this ingester's own limit, until that of the cluster is known.
+pub(crate) fn find_labels_limit(session: &ClusterSession, own_bytes_max: usize) -> usize {
+    let median = session.shared_settings().median(MedianSetting::SeriesLabelsBytes);
+    median.map_or(own_bytes_max, |bytes| bytes as usize)
 }
 
 /// Reports until shutdown. `wanted` is `None` while this node asks for nothing.

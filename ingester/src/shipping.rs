@@ -142,13 +142,13 @@ impl ShippingLoop<'_> {
 
     /// Keeps the metrics current, also while a round hangs.
     async fn report_while_leader(&self, label: &LogLabel, progress: &Mutex<ShippingProgress>) {
-        let ClusterBucket { metrics, config, feed, .. } = self.bucket;
+        let ClusterBucket { metrics, feed, .. } = self.bucket;
         let recoverable = metrics.recoverable_time(&self.log);
-        let is_shipped = config.shipping_interval.is_some();
         // A new leader knows nothing before its first round, and an election must not look like a loss.
         let first_round_over = Instant::now() + self.first_pause + RETRY_PAUSE;
         while self.group.is_leader() {
             let ShippingProgress { next_round, shipped_ms } = *progress.lock();
+            let is_shipped = self.bucket.shipping_interval().is_some();
             if is_shipped {
                 metrics.shipping_delay.get_or_create(label).set(next_round.elapsed().as_secs() as i64);
             }
@@ -168,11 +168,17 @@ impl ShippingLoop<'_> {
         loop {
             let began = Instant::now();
             let began_ms = TimestampMs::now();
-            let outcome = match self.bucket.config.shipping_interval {
+            let outcome = match self.bucket.confirm_shipping_interval().await {
                 Some(interval) => shipper.ship().await.map(|()| interval),
                 // A log that nobody continues would be replayed long after its time.
                 None => match delete_unneeded(self.bucket, &self.log, &|_| true).await {
-                    Ok(()) => std::future::pending().await,
+                    Ok(()) => {
+                        shipper.reset();
+                        progress.lock().shipped_ms = None;
+                        self.bucket.wait_for_shipping().await;
+                        progress.lock().next_round = Instant::now();
+                        continue;
+                    }
                     Err(error) => Err(error),
                 },
             };
@@ -195,7 +201,7 @@ impl ShippingLoop<'_> {
                     if std::mem::replace(&mut last_error, failure.clone()) != failure {
                         warn!(log = self.log, error = failure, "cannot ship the log; retrying");
                     }
-                    let interval = self.bucket.config.shipping_interval.unwrap_or(RETRY_PAUSE);
+                    let interval = self.bucket.shipping_interval().unwrap_or(RETRY_PAUSE);
                     tokio::time::sleep(interval.min(RETRY_PAUSE)).await;
                 }
             }

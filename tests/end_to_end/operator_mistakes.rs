@@ -55,6 +55,32 @@ async fn series_limits_change_only_when_the_ingesters_agree() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_number_of_shards_is_the_median_of_the_ingesters_whoever_leads() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let mut cluster = start(dir).await;
+    let first = until("the state", async || cluster.control_state().await).await.shard_map.shards.len();
+    for (name, shards) in [("ingester-0", 64), ("ingester-1", first + 1)] {
+        let file = cluster.configuration(name);
+        let text = fs::read_to_string(&file).expect("its configuration");
+        fs::write(file, text.replace(&format!("shards: {first}"), &format!("shards: {shards}")))
+            .expect("a file");
+        cluster.kill(name).await;
+        cluster.start_again(name).await;
+        until_doctor_says(dir, &[], "norn.cluster.shards of ").await;
+    }
+    let shards = until("a split", async || {
+        let state = cluster.control_state().await?;
+        let map = &state.shard_map;
+        (map.shards.len() > first && map.unfinished().is_none())
+            .then_some(map.shards.len())
+            .ok_or_else(String::new)
+    })
+    .await;
+    assert_eq!(shards, first + 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_ingester_with_another_bucket_is_fenced_before_the_first_block() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();

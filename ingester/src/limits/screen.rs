@@ -19,6 +19,7 @@ use storage::LIMIT_REFUSALS_MAX;
 use super::metrics::{LimitMetrics, LimitedValue};
 use super::room::{HeadsPressure, HeadsRoom};
 use super::series_use::{FULL_HEADS_REASON, declared_index_per_sample};
+use crate::settings::find_labels_limit;
 use crate::shard::replica::ShardReplica;
 
 /// How much of a name a reason or a metric shows.
@@ -27,8 +28,9 @@ const NAME_BYTES_MAX: usize = 256;
 /// Screens the batches of the shards that this node leads.
 #[derive(Clone)]
 pub(crate) struct BatchScreen {
-    /// How large the labels of a new series may be.
+    /// How large the labels of a new series may be, by this ingester's file.
     pub(crate) labels_bytes_max: usize,
+    pub(crate) session: Arc<session::ClusterSession>,
     pub(crate) room: Arc<HeadsRoom>,
     pub(crate) metrics: LimitMetrics,
 }
@@ -127,9 +129,10 @@ impl BatchScreen {
         batch: &'a AppendBatch,
     ) -> Vec<Option<SeriesRefusal<'a>>> {
         let is_full = replica.limits().is_full;
+        let labels_bytes_max = find_labels_limit(&self.session, self.labels_bytes_max);
         let mut refusals = Vec::with_capacity(batch.declared().len());
         for labels in batch.declared() {
-            let refusal = if labels.as_bytes().len() > self.labels_bytes_max {
+            let refusal = if labels.as_bytes().len() > labels_bytes_max {
                 Some(SeriesRefusal::LargeLabels(labels.get(METRIC_NAME)))
             } else if let Some(cause) = causes.iter().position(|cause| is_part_of(labels, cause)) {
                 Some(SeriesRefusal::GrewMost(cause))
@@ -158,7 +161,7 @@ impl BatchScreen {
                 let reason = format!(
                     "a series of {} has labels of more than the {} bytes that norn.storage.series_labels_size allows",
                     shorten(metric),
-                    self.labels_bytes_max
+                    find_labels_limit(&self.session, self.labels_bytes_max)
                 );
                 self.count_refused(metric, reason, samples)
             }

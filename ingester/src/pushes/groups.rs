@@ -30,7 +30,7 @@ pub(super) struct PushedGroupsPort {
     pub(super) feed: Arc<ControlFeed>,
     pub(super) session: Arc<ClusterSession>,
     pub(super) writer: Arc<ShardWriter>,
-    /// How large the labels of a new series may be.
+    /// How large the labels of a new series may be, by this ingester's file.
     pub(super) labels_bytes_max: usize,
 }
 
@@ -58,8 +58,9 @@ impl PushedGroupsPort {
         let at_ms = push.at_ms;
         // A panic has been logged.
         let mut series = service::blocking(move || new_series(group, &known, at_ms)).await.ok()?;
+        let labels_bytes_max = crate::settings::find_labels_limit(&self.session, self.labels_bytes_max);
         // Without limits on the number of series, a push need not wait for a shard unless it is likely to be refused.
-        series.retain(|labels| has_limits || labels.as_bytes().len() > self.labels_bytes_max);
+        series.retain(|labels| has_limits || labels.as_bytes().len() > labels_bytes_max);
         if series.is_empty() {
             return None;
         }

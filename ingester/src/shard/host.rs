@@ -295,10 +295,6 @@ impl ShardHost {
             replica: replica.clone(),
             session: self.session.clone(),
             settings: settings.clone(),
-            rule: cluster::growth::GrowthRule {
-                series_max: self.norn.cluster.split_series.unwrap_or(cluster::split::SERIES_MAX),
-                shards_min: self.norn.cluster.shards.unwrap_or(0) as usize,
-            },
         };
         self.context.spawn(format!("splitter of shard {shard}"), splitter.run(shutdown()));
         if !self.bucket.config.is_read_only {

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::growth::{self, GrowthRule, NoMoreShards};
+use cluster::growth::{self, NoMoreShards};
 use cluster::{ClusterSettings, ControlCommand, ControlState, split};
 use consensus::ConsensusError;
 use model::{BlockRange, ShardId, TimestampMs};
@@ -36,7 +36,6 @@ pub(crate) struct ShardSplitter {
     pub(crate) replica: Arc<ShardReplica>,
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) settings: Arc<ClusterSettings>,
-    pub(crate) rule: GrowthRule,
 }
 
 /// What a splitter remembers between rounds.
@@ -74,12 +73,13 @@ impl ShardSplitter {
     }
 
     async fn split_if_due(&self, state: &ControlState, memory: &mut SplitterMemory) {
+        let Some(rule) = crate::settings::find_growth_rule(&self.session) else { return };
         let shard = self.replica.shard;
         let head = self.replica.head();
         let now_ms = TimestampMs::now();
         // The count of all series is cheap, and never lower than that of some slots.
         let series = head.stats().series;
-        if !growth::held_by(state, shard, now_ms).any(|held| self.rule.wants_split(state, held, series)) {
+        if !growth::held_by(state, shard, now_ms).any(|held| rule.wants_split(state, held, series)) {
             return;
         }
         if memory.count_expires.is_none_or(|expires| expires <= Instant::now()) {
@@ -88,7 +88,7 @@ impl ShardSplitter {
             memory.count_expires =
                 Some(Instant::now() + COUNT_LIFETIME_PER_MILLION.mul_f64(series as f64 / 1e6));
         }
-        match self.rule.due(state, shard, &memory.series_by_slot, now_ms) {
+        match rule.due(state, shard, &memory.series_by_slot, now_ms) {
             Ok(Some(command)) => match self.session.propose(&command).await {
                 Ok(_) => info!(%shard, series, "splitting a shard"),
                 // Another shard may have been first, or there is no room, which the control leader reports.

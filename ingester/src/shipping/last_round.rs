@@ -25,7 +25,7 @@ pub(crate) async fn ship(
     alerts: Option<Arc<AlertFeed>>,
 ) {
     let is_shipping = !bucket.config.is_read_only
-        && bucket.config.shipping_interval.is_some()
+        && bucket.shipping_interval().is_some()
         && bucket.feed.state().level >= ClusterLevel::OWNED_BUCKET;
     if !is_shipping || (shards.is_empty() && alerts.is_none()) {
         return;

@@ -1,15 +1,49 @@
 //! Compares the settings that members report in their heartbeats (`docs/design/control-state.md#settings`).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use cluster::redundancy::list_names;
 use cluster::{ControlState, MemberRole, SeriesLimits};
-use session::SharedSettings;
+use proto::control::{AgreedSettings, SettingDigest};
+use session::{MedianSetting, SharedSettings};
 
 use crate::ControlPlane;
+use crate::leases::LeaseTable;
 
 /// The names of members by the digest of their value.
 type MembersByDigest<'a> = BTreeMap<u64, Vec<&'a str>>;
+
+impl LeaseTable {
+    /// Returns what the members of a role agree on: nothing unless more than half of them live, and all of those were heard.
+    pub(crate) fn find_agreed(&self, state: &ControlState, role: MemberRole) -> AgreedSettings {
+        let members = || state.members.values().filter(|member| member.role == role && !member.is_command());
+        let live: Vec<_> = members().filter(|member| member.live).collect();
+        if 2 * live.len() <= members().count() || !live.iter().all(|member| self.has_heartbeat(member)) {
+            return AgreedSettings::default();
+        }
+        let mut reports: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+        for setting in live.iter().flat_map(|member| self.settings(member)) {
+            reports.entry(setting.name).or_default().push(setting.digest);
+        }
+        let settings = reports.into_iter().filter_map(|(name, values)| {
+            let digest = match MedianSetting::from_key(&name) {
+                Some(setting) => setting.choose(values)?,
+                None if values == vec![values[0]; live.len()] => values[0],
+                None => return None,
+            };
+            Some(SettingDigest { name, digest })
+        });
+        AgreedSettings { settings: settings.collect() }
+    }
+
+    /// Returns the median of a duration over the live ingesters that have reported it.
+    pub(crate) fn median_duration(&self, state: &ControlState, setting: MedianSetting) -> Option<Duration> {
+        let reports = state.live(MemberRole::Ingester).flat_map(|member| self.settings(member));
+        let values = reports.filter(|report| report.name == setting.key()).map(|report| report.digest);
+        setting.choose(values.collect()).map(Duration::from_millis)
+    }
+}
 
 impl ControlPlane {
     /// Returns whether all live ingesters, and more than half of all, have the limits that this one has.

@@ -13,6 +13,7 @@ use arc_swap::ArcSwapOption;
 use cluster::command::FirstIngester;
 use cluster::{ClusterLevel, ControlCommand, ControlState, MemberRole, SeriesLimits, ShardMap, planner};
 use consensus::ConsensusError;
+use session::MedianSetting;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -29,7 +30,7 @@ const BOOTSTRAP_ROUND: Duration = Duration::from_millis(50);
 pub struct DutyConfig {
     /// Whether this process has the cluster key.
     pub has_key: bool,
-    /// How long an ingester may be unreachable before others replace it.
+    /// How long an ingester may be unreachable before others replace it, until the ingesters have reported their values.
     pub replace_after: Duration,
     /// How long a member that is gone and holds nothing is remembered.
     pub forget_after: Duration,
@@ -152,7 +153,9 @@ impl ControlLeader {
             }
         }
         commands.extend(self.plan_limits(state));
-        let is_lost = |node| away.get(&node).is_some_and(|away| *away >= self.config.replace_after);
+        let replace_after = self.plane.leases.median_duration(state, MedianSetting::ReplaceAfterMs);
+        let replace_after = replace_after.unwrap_or(self.config.replace_after);
+        let is_lost = |node| away.get(&node).is_some_and(|away| *away >= replace_after);
         let plan = planner::plan(state, &self.plane.leases.rooms(state), &is_lost);
         self.plane.waits.note_repairs(plan.waiting);
         for change in &plan.commands {

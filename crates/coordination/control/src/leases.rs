@@ -33,7 +33,8 @@ struct LastSign {
     is_over: bool,
     causes: Vec<AlarmCause>,
     undecided: Vec<Alarm>,
-    settings: Vec<SettingDigest>,
+    /// `None` before the first heartbeat.
+    settings: Option<Vec<SettingDigest>>,
     room: Option<IngesterRoom>,
 }
 
@@ -69,7 +70,7 @@ impl LeaseTable {
         } else {
             known.and_then(|known| known.room.clone())
         };
-        let settings = known.map(|known| known.settings.clone()).unwrap_or_default();
+        let settings = known.and_then(|known| known.settings.clone());
         let software = Some(software);
         heard.insert(
             node,
@@ -133,15 +134,21 @@ impl LeaseTable {
     /// Notes the settings that came with a member's last heartbeat.
     pub(crate) fn note_settings(&self, node: NodeId, settings: Vec<SettingDigest>) {
         if let Some(heard) = self.heard.lock().get_mut(&node) {
-            heard.settings = settings;
+            heard.settings = Some(settings);
         }
+    }
+
+    /// Returns whether a member has sent this leader a heartbeat in its present membership.
+    pub(crate) fn has_heartbeat(&self, member: &ClusterMember) -> bool {
+        let heard = self.heard.lock();
+        heard.get(&member.node).is_some_and(|sign| sign.epoch == member.epoch && sign.settings.is_some())
     }
 
     /// Returns the settings that a member has reported to this leader in its present membership.
     pub(crate) fn settings(&self, member: &ClusterMember) -> Vec<SettingDigest> {
         let heard = self.heard.lock();
         let sign = heard.get(&member.node).filter(|sign| sign.epoch == member.epoch);
-        sign.map(|sign| sign.settings.clone()).unwrap_or_default()
+        sign.and_then(|sign| sign.settings.clone()).unwrap_or_default()
     }
 
     /// Notes the room that came with an ingester's last heartbeat.
@@ -240,7 +247,7 @@ impl LeaseTable {
                 is_over: false,
                 causes: Vec::new(),
                 undecided: Vec::new(),
-                settings: Vec::new(),
+                settings: None,
                 room: None,
             };
             let entry = heard.entry(node).or_insert_with(fresh);
@@ -377,6 +384,34 @@ mod tests {
         assert_eq!(table.oldest_version(&state), Some(3), "who left reads nothing");
         table.clear();
         assert_eq!(table.oldest_version(&state), None);
+    }
+
+    #[test]
+    fn settings_are_agreed_only_when_most_members_live_and_all_of_those_were_heard() {
+        let mut state = bootstrapped();
+        let table = LeaseTable::default();
+        let members = ["a", "b", "c"].map(|name| join(&mut state, name, MemberRole::Ingester));
+        let timeout = session::MedianSetting::ReplaceAfterMs;
+        let hear = |(node, epoch): (NodeId, Epoch), digest: u64| {
+            table.renew(node, epoch, MemberRelease::own(), OldestRead::Unsaid, Instant::now());
+            let settings =
+                ["limits", timeout.key()].map(|name| SettingDigest { name: name.to_owned(), digest });
+            table.note_settings(node, settings.to_vec());
+        };
+        let agreed = |state: &ControlState| -> Vec<String> {
+            let settings = table.find_agreed(state, MemberRole::Ingester).settings;
+            settings.iter().map(|setting| format!("{}={}", setting.name, setting.digest)).collect()
+        };
+        hear(members[0], 1);
+        hear(members[1], 5);
+        assert!(agreed(&state).is_empty());
+        hear(members[2], 5);
+        assert_eq!(agreed(&state), ["norn.cluster.replace_after=5"]);
+        assert_eq!(table.median_duration(&state, timeout), Some(Duration::from_millis(5)));
+        state.apply(ControlCommand::Expire { node: members[0].0, epoch: members[0].1 });
+        assert_eq!(agreed(&state), ["limits=5", "norn.cluster.replace_after=5"]);
+        state.apply(ControlCommand::Expire { node: members[1].0, epoch: members[1].1 });
+        assert!(agreed(&state).is_empty());
     }
 
     #[test]

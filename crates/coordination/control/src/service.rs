@@ -259,8 +259,14 @@ impl Control for ControlService {
         }
         self.plane.leases.note_causes(node, causes, &undecided_alarms);
         self.plane.leases.note_settings(node, settings);
-        let mut response =
-            HeartbeatResponse { oldest_version, version: state.version, ..HeartbeatResponse::default() };
+        let agreed =
+            state.members.get(&node).map(|member| self.plane.leases.find_agreed(&state, member.role));
+        let mut response = HeartbeatResponse {
+            oldest_version,
+            version: state.version,
+            agreed,
+            ..HeartbeatResponse::default()
+        };
         if wants_causes {
             response.causes = self.plane.leases.causes(&state);
             response.undecided_alarms = self.plane.leases.undecided_alarms(&state);

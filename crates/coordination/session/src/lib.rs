@@ -54,5 +54,5 @@ pub use paths::{PeerPath, PeerPaths};
 pub use pins::VersionPin;
 pub use sample_changes::{ChangesError, ChangesSince, ShardMark};
 pub use sample_times::{SampleTimesError, SeriesTimes};
-pub use shared_settings::SharedSettings;
+pub use shared_settings::{MedianSetting, SharedSettings};
 pub use state_stream::{StateStream, StateStreamError, StateUpdate};

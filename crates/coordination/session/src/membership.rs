@@ -470,6 +470,7 @@ impl ClusterSession {
             // A later heartbeat has overtaken this one, or the process is leaving.
             _ => return,
         }
+        self.shared_settings.note_agreed(response.agreed);
         self.oldest_of_all.store(response.oldest_version, Ordering::Relaxed);
         if let Some(causes) = self.all_causes.lock().as_mut() {
             *causes = response.causes;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use cluster::{ClusterLevel, ClusterMember, ControlCommand, ControlState, MemberRole};
 use model::Epoch;
 use parking_lot::Mutex;
+use session::MedianSetting;
 use tracing::info;
 
 use crate::leases::LeaseTable;
@@ -64,7 +65,8 @@ impl KeyRule {
             return None;
         }
         let since = *memory.sent_since.get_or_insert(now);
-        if !memory.is_new && now.duration_since(since) < self.wait {
+        let wait = leases.median_duration(state, MedianSetting::RaiseLevelAfterMs).unwrap_or(self.wait);
+        if !memory.is_new && now.duration_since(since) < wait {
             return None;
         }
         info!("all members send the cluster key: calls without it are refused from now on");

@@ -16,6 +16,7 @@ use model::Epoch;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
+use session::MedianSetting;
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tracing::{info, warn};
 
@@ -130,7 +131,7 @@ impl LevelKeeper {
             return None;
         }
         let is_first_look = self.memory.lock().readable_since.is_none();
-        if !self.waited(now) {
+        if !self.waited(self.rollback_period(state, leases), now) {
             if is_first_look {
                 self.load_hold().await;
             }
@@ -142,11 +143,15 @@ impl LevelKeeper {
         Some(DueRaise { _guard: self.lock.write().await })
     }
 
+    fn rollback_period(&self, state: &ControlState, leases: &LeaseTable) -> Duration {
+        leases.median_duration(state, MedianSetting::RaiseLevelAfterMs).unwrap_or(self.raise_after)
+    }
+
     /// Returns whether the rollback period is over.
-    fn waited(&self, now: Instant) -> bool {
+    fn waited(&self, period: Duration, now: Instant) -> bool {
         let mut memory = self.memory.lock();
         let since = *memory.readable_since.get_or_insert(now);
-        memory.is_urgent || now.duration_since(since) >= self.raise_after
+        memory.is_urgent || now.duration_since(since) >= period
     }
 
     /// Lets the status show a hold that an earlier leader stored. A failure affects only the status, since a raise checks again.
@@ -197,7 +202,7 @@ impl LevelKeeper {
             return format!("held: norn admin level raise makes it {level}");
         }
         let since = memory.readable_since.unwrap_or(now);
-        let wait = if memory.is_urgent { Duration::ZERO } else { self.raise_after };
+        let wait = if memory.is_urgent { Duration::ZERO } else { self.rollback_period(state, leases) };
         let left = wait.saturating_sub(now.duration_since(since));
         match left.as_secs().div_ceil(60) {
             0 => format!("becomes {level} now"),
