@@ -139,6 +139,18 @@ def install(site: Site) -> None:
     assert kubectl("-n", "monitoring", "get", "configmap/norn-prometheus", "-o", "yaml") == before, "the fault reached the pods"
 
 
+def operate(site: Site) -> None:
+    page = "kubernetes/operate.md"
+    site.namespace("monitoring")
+    site.run(commands("kubernetes.md", "Install"))
+    # There is no Prometheus to compare with.
+    site.run(re.sub(r'"compare", [^]]*', '"query", "up", "--url=http://norn:9090"', commands(page, "Run a command")))
+    kubectl("-n", "monitoring", "wait", "job/norn-command", "--for=condition=Complete")
+    with samples_survive():
+        site.run(commands(page, "A node is lost"))
+        site.run("kubectl -n monitoring rollout status statefulset/norn-ingester && helm test norn -n monitoring")
+
+
 def eks(site: Site) -> None:
     site.namespace("monitoring")
     site.run(commands("kubernetes/eks.md", "Install"))
@@ -188,7 +200,7 @@ def upgrade(site: Site) -> None:
         site.run(commands("kubernetes/operate.md", "Grow, shrink, upgrade"))
 
 
-SCENARIOS: dict[str, Callable[[Site], None]] = {one.__name__: one for one in (eks, install, single, fleet, upgrade)}
+SCENARIOS: dict[str, Callable[[Site], None]] = {one.__name__: one for one in (eks, install, operate, single, fleet, upgrade)}
 
 
 def main() -> None:

@@ -169,6 +169,19 @@ def check_job(chart: Path) -> None:
     assert next(find(jobs["norn-command"], "args"))[0] == "compare", jobs
 
 
+def check_operations(chart: Path) -> None:
+    """The manual's values for growing, volumes and a dead node work below `norn`, and its kubectl commands find their objects."""
+    page = (CHARTS.parent / "docs/kubernetes/operate.md").read_text()
+    flags = [f"--set=norn.{value}" for value in ["objectStore.bucket=blocks", *re.findall(r"--set ([\w.]+=\w+)", page)]]
+    objects = parse(run("helm", "template", "stack", str(chart), *flags))
+    (name,) = set(re.findall(r"statefulset[ /](\S+)", page))
+    ingesters = specs(objects, "StatefulSet")[name]
+    (claim,) = ingesters["volumeClaimTemplates"]
+    assert set(re.findall(r"pvc (\S+)-", page)) == {f"{claim['metadata']['name']}-{name}"}
+    assert json.dumps(claim["spec"]["resources"]) in page and f"ingester.replicas={ingesters['replicas']}" in page
+    assert "--before-restart" not in next(find(specs(objects, "Job")["norn-preflight"], "args"))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("norn", help="the program")
@@ -190,6 +203,7 @@ def main() -> None:
         check_address_warning(chart)
         check_autoscalers(chart)
         check_job(chart)
+        check_operations(chart)
     if options.package:
         assert "name: servicemonitors.monitoring.coreos.com" in run("helm", "show", "crds", options.package)
     print(f"stack: {len(cases)} passed, 0 failed")

@@ -30,6 +30,7 @@ class Modes(unittest.TestCase):
         release = Release(preset("hub"), {"prometheusConfig": {"alerting": alerting}})
         self.assertNotIn("can tell nobody", release.notes)
         self.assertEqual(release.file("prometheus.yml", "norn-prometheus")["alerting"], alerting)
+        self.assertIn("--web.external-url=http://norn.monitoring:9090", release.args("norn-querier"))
         self.assertIn("--config.prometheus-file=/etc/norn/prometheus/prometheus.yml", release.args("norn-querier"))
 
     def test_a_spoke_has_no_volume_and_no_rules(self) -> None:

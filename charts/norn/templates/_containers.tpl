@@ -58,7 +58,8 @@ grpc.listen-address: ":{{ add .port 5 }}"
 alertmanager.config-file: {{ include "norn.alertmanagerFile" .root }}
 {{- end }}
 {{- $hasExternalUrl := hasKey (default dict (index $values .role).extraArgs) "web.external-url" }}
-{{- if and (has .role (list "ruler" "alertmanager" "standalone")) (not $hasExternalUrl) }}
+{{- $isAlertingHub := and (eq (include "norn.mode" .root) "hub") (($values.prometheusConfig).alerting).alertmanagers }}
+{{- if and (or $isAlertingHub (has .role (list "ruler" "alertmanager" "standalone"))) (not $hasExternalUrl) }}
 # Links in alerts lead to the page.
 web.external-url: {{ include "norn.url" .root }}
 web.route-prefix: /
