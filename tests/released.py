@@ -1,14 +1,15 @@
 #!/usr/bin/env python3
 """Holds a binary against earlier releases, and lists what a new release promises.
 
-usage: tests/released.py opens NORN RELEASE...   opens what each release stored, and compares the answers
+usage: tests/released.py opens NORN RELEASE...   opens what each release stored, and compares the answers; then runs `lists`
+       tests/released.py lists NORN              asks for the long lists that 0.5.0 served with 512 MiB
        tests/released.py flags NORN              lists commands and flags, for tests/surface
        tests/released.py routes URL              lists the routes and parameters of a running server, for tests/surface
 
 A RELEASE is a folder with the data directories standalone.tar.zst and cluster.tar.zst. Beside them, standalone.json and
 cluster.json list the parameters of queries, each with the `data` that the release answered.
 
-A stored cluster has fixed ports, so `opens` runs in a network namespace of its own. It needs ip, tar and zstd.
+A stored cluster has fixed ports, so `opens` and `lists` run in namespaces of their own. They need ip, tar and zstd.
 """
 
 import json
@@ -21,6 +22,7 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -104,6 +106,45 @@ def find_differences(norn: Path, release: Path, command: str) -> list[str]:
     return differences
 
 
+def check_readers_of_alerts(server: subprocess.Popen[bytes]) -> None:
+    alerts = [{"labels": {"alertname": "Storm", "pod": str(pod)}, "annotations": {"text": "x" * 6000}} for pod in range(2000)]
+    url = f"http://{ADDRESS}/api/v2/alerts"
+    post = urllib.request.Request(url, json.dumps(alerts).encode(), {"Content-Type": "application/json"})
+    HTTP.open(post, timeout=HUNG_SECONDS).close()
+    wait_for_list(server, "/api/v2/alerts", b'"Storm"', len(alerts))
+    with ExitStack() as stack:
+        # The list is larger than a socket's buffers, so all these responses are under way at once.
+        readers = [stack.enter_context(HTTP.open(url, timeout=HUNG_SECONDS)) for _ in range(40)]
+        assert readers[-1].read().count(b'"Storm"') == len(alerts)
+
+
+def wait_for_list(server: subprocess.Popen[bytes], path: str, entry: bytes, expected: int) -> None:
+    deadline = time.monotonic() + HUNG_SECONDS
+    while (count := fetch_body(server, path).count(entry)) != expected:
+        assert time.monotonic() < deadline, f"{path} lists {count} of {expected}"
+        time.sleep(1)
+
+
+def check_long_lists(norn: Path) -> None:
+    targets = [f"127.0.0.1:{port}" for port in range(1000, 16_000)]
+    group = {"targets": targets, "labels": {"__meta_note": "x" * 1000}}
+    job = {"job_name": "pods", "static_configs": [group], "relabel_configs": [{"action": "drop"}]}
+    with tempfile.TemporaryDirectory() as home:
+        Path(home, "meminfo").write_text(f"MemTotal: {512 << 10} kB\n")
+        subprocess.run(["mount", "--bind", f"{home}/meminfo", "/proc/meminfo"], check=True)
+        Path(home, "prometheus.yml").write_text(json.dumps({"scrape_configs": [job]}))
+        Path(home, "routes.yml").write_text("{route: {receiver: none}, receivers: [{name: none}]}")
+        flags = ["--config.file=prometheus.yml", "--alertmanager.config-file=routes.yml", f"--web.listen-address={ADDRESS}"]
+        with subprocess.Popen([norn, "standalone", "--log.level=error", *flags], cwd=home) as server:
+            try:
+                fetch_body(server, "/-/ready")
+                wait_for_list(server, "/api/v1/targets?state=dropped&scrapePool=pods", b'"__meta_note"', len(targets))
+                check_readers_of_alerts(server)
+            finally:
+                server.kill()
+    print("long lists are served whole")
+
+
 def open_releases(norn: Path, releases: list[Path]) -> None:
     has_failed = False
     for release in releases:
@@ -111,6 +152,7 @@ def open_releases(norn: Path, releases: list[Path]) -> None:
             differences = find_differences(norn, release, command)
             print(f"{release.name} {command}:", "\n".join(differences) or "the answers are the same", flush=True)
             has_failed |= bool(differences)
+    check_long_lists(norn)
     sys.exit(has_failed)
 
 
@@ -142,11 +184,11 @@ def list_routes(url: str) -> set[str]:
 
 def main() -> None:
     match sys.argv[1:]:
-        case ["opens", norn, *releases, "--isolated"]:
+        case ["opens" | "lists", norn, *releases, "--isolated"]:
             subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
             open_releases(Path(norn).resolve(strict=True), [Path(release) for release in releases])
-        case ["opens", _, _, *_]:
-            os.execvp("unshare", ["unshare", "--map-root-user", "--net", sys.executable, *sys.argv, "--isolated"])
+        case ["opens", _, _, *_] | ["lists", _]:
+            os.execvp("unshare", ["unshare", "--map-root-user", "--net", "--mount", sys.executable, *sys.argv, "--isolated"])
         case ["flags", norn]:
             print("\n".join(sorted(list_flags(norn, []))))
         case ["routes", url]:
