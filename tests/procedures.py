@@ -32,7 +32,7 @@ SERVERS: list[subprocess.Popen[bytes]] = []
 
 
 def section(page: str, heading: str) -> str:
-    return (DOCS / page).read_text().split(f"\n## {heading}\n")[1].split("\n##")[0]
+    return (DOCS / page).read_text().split(f"## {heading}\n")[1].split("\n##")[0]
 
 
 def commands(page: str, heading: str) -> list[str]:
@@ -159,7 +159,7 @@ def lose_nodes() -> None:
 
     ingester.kill()
     ingester.wait()
-    move, restart, shards, verify = commands("operations/replace-a-node.md", "The same name, an empty disk")
+    move, restart, shards, verify = commands("operations/a-node-dies.md", "The same name, an empty disk")
     run(move)
     start(restart)
     run(shards, settled)
@@ -168,6 +168,15 @@ def lose_nodes() -> None:
     adding = section("operations/grow-and-shrink.md", "Add an ingester")
     run(textwrap.dedent(re.findall(r"(?ms)^ +cat > .*?^ +END\n", adding)[0]))
     add, shards = commands("operations/grow-and-shrink.md", "Add an ingester")
+    added = start(add)
+    run(shards, "ingester-3")
+    run(shards, settled)
+    added.kill()
+    added.wait()
+    run(commands("operations/a-node-dies.md", "Another name, another machine")[0])
+    run(shards, r"\A(?!.*ingester-3)" + settled)
+    # The old disk is refused once, and then joins as a new node.
+    start(add).wait(HUNG_SECONDS)
     start(add)
     run(shards, "ingester-3")
     run(commands("operations/grow-and-shrink.md", "Remove an ingester")[0], "is drained")

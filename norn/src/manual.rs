@@ -1,4 +1,4 @@
-//! The pages of the manual that the binary serves: all but those on formats, tests and releasing.
+//! The pages of the manual that the binary serves: all but those on formats and releasing.
 //!
 //! They are included here, and not in `server`, so that an edit of a page recompiles only this small crate.
 
@@ -18,7 +18,6 @@ pub(crate) static MANUAL: Manual = include_pages![
     "blocks.md",
     "clusters.md",
     "configuration.md",
-    "costs.md",
     "data-frames.md",
     "discovery.md",
     "downsampling.md",
@@ -61,7 +60,6 @@ pub(crate) static MANUAL: Manual = include_pages![
     "kubernetes/operate.md",
     "operations/README.md",
     "operations/a-node-dies.md",
-    "operations/a-node-is-slow.md",
     "operations/backfill.md",
     "operations/backup.md",
     "operations/behind-a-proxy.md",
@@ -72,7 +70,6 @@ pub(crate) static MANUAL: Manual = include_pages![
     "operations/from-kube-prometheus-stack.md",
     "operations/from-mimir.md",
     "operations/from-one-process.md",
-    "operations/from-plain-manifests.md",
     "operations/from-prometheus.md",
     "operations/from-thanos.md",
     "operations/grow-and-shrink.md",
@@ -81,7 +78,6 @@ pub(crate) static MANUAL: Manual = include_pages![
     "operations/older-releases.md",
     "operations/read-a-dead-cluster.md",
     "operations/recover.md",
-    "operations/replace-a-node.md",
     "operations/security.md",
     "operations/standby.md",
     "operations/stop-a-query-or-a-metric.md",
@@ -123,6 +119,21 @@ pub(crate) static MANUAL: Manual = include_pages![
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn links_to_pages_that_were_merged_still_work() {
+        for (page, anchor) in [
+            ("costs.md", "sizes"),
+            ("costs.md", "requests-to-the-bucket"),
+            ("operations/a-node-is-slow.md", "what-norn-does"),
+            ("operations/from-plain-manifests.md", "from-a-prometheus-with-plain-manifests"),
+            ("operations/replace-a-node.md", "the-same-name-an-empty-disk"),
+            ("operations/replace-a-node.md", "another-name-another-machine"),
+        ] {
+            let html = MANUAL.render(page, "../").expect(page);
+            assert!(html.contains(&format!("id=\"{anchor}\"")), "{page}#{anchor}");
+        }
+    }
 
     #[test]
     fn every_runbook_is_served_with_all_its_links() {

@@ -2,7 +2,7 @@
 //! networks, disks and object stores that fail according to a seed, while all guarantees of Norn are checked.
 //!
 //! `cargo run -p simulation -- --seeds 100` runs random seeds; `--seed 7` replays one exactly. Each seed runs in its
-//! own process. See `docs/simulation.md`.
+//! own process. See `tests/README.md`.
 //!
 //! Read in this order: `cluster_simulation` (the sequence of events), `machine`, `network`, `ingester`, `clients`, `queriers` and
 //! `rulers` (the processes), `schedule` (faults), `history`, `alert_history`, `survival` and `invariants` (checks), `ambient`

@@ -1,6 +1,6 @@
 //! The lifetime test: what senders and operators do to one real cluster, in a seeded order, compared with a naive model after each step.
 //!
-//! `docs/lifetime-test.md` says how to run it. Order of reading: [`model`], [`cluster`], [`steps`], [`writes`], [`changes`],
+//! `tests/README.md` says how to run it. Order of reading: [`model`], [`cluster`], [`steps`], [`writes`], [`changes`],
 //! [`recoveries`], [`compare`].
 
 mod changes;

@@ -1,6 +1,6 @@
 //! The fleet test: two clusters that read each other, with real peers and load, under a seeded schedule of faults and operations.
 //!
-//! It looks for faults between features that are tested apart. `docs/fleet-test.md` says what it checks and how to run it.
+//! It looks for faults between features that are tested apart. `tests/README.md` says what it checks and how to run it.
 //!
 //! Order of reading: [`fault`], [`operation`], [`schedule`], [`fleet`], [`configuration`], [`step`], [`starts`], [`promise`], [`reference`].
 //! The load is in [`target`], [`ledger`], [`history`] and [`dashboards`]; notifications arrive at [`receivers`].
@@ -121,7 +121,7 @@ fn refused_calls(dir: &Path) -> Vec<String> {
 
 fn program(variable: &str, default: Option<&str>) -> PathBuf {
     let path = env::var_os(variable).map(PathBuf::from).or_else(|| default.map(PathBuf::from));
-    let path = path.unwrap_or_else(|| panic!("{variable} is not set: see docs/fleet-test.md"));
+    let path = path.unwrap_or_else(|| panic!("{variable} is not set: see tests/README.md"));
     path.canonicalize().unwrap_or_else(|error| panic!("{variable}: {}: {error}", path.display()))
 }
 

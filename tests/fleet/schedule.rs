@@ -102,7 +102,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Step>, String> {
                 return Err(format!("{name} is an operation: it takes neither a fault nor @long"));
             }
             let fault = catalogue.iter().find(|fault| fault.name == name);
-            let fault = fault.ok_or_else(|| format!("unknown fault {name:?}: see docs/fleet-test.md"))?;
+            let fault = fault.ok_or_else(|| format!("unknown fault {name:?}: see tests/README.md"))?;
             if let Some(other) = faults.iter().find(|other| !other.goes_with(fault)) {
                 return Err(format!("{} and {name} cannot be combined: use two steps", other.name));
             }

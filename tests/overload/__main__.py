@@ -1,4 +1,4 @@
-"""Checks that no workload takes the cluster down; docs/overload-test.md says how.
+"""Checks that no workload takes the cluster down; tests/README.md says how.
 
 usage: PYTHONPATH=bench:tests python3 -m overload NORN [--seed N] [--seeds COUNT]
 """

@@ -52,6 +52,7 @@ fn links_lead_somewhere() {
         "SECURITY.md",
         "bench/README.md",
         "bench/METHODS.md",
+        "tests/README.md",
     ];
     let mut pages = outside.map(|page| root.join(page)).to_vec();
     add_pages(&root.join("docs"), &mut pages);

@@ -1,4 +1,4 @@
-"""Compares a disturbed Norn with an undisturbed twin; docs/twin-test.md says how.
+"""Compares a disturbed Norn with an undisturbed twin; tests/README.md says how.
 
 world         the targets, their discovery, and the receivers of notifications
 setup         the configuration and the rules, with their edits

@@ -1,4 +1,4 @@
-"""Compares a disturbed Norn with an undisturbed Prometheus; docs/twin-test.md says how.
+"""Compares a disturbed Norn with an undisturbed Prometheus; tests/README.md says how.
 
 usage: PYTHONPATH=bench:tests python3 -m twin NORN PROMETHEUS [--seed N] [--seeds COUNT] [--at-once COUNT]
 """

@@ -1,4 +1,4 @@
-"""Looks for recorded values that Norn has invented; docs/twin-test.md says how.
+"""Looks for recorded values that Norn has invented; tests/README.md says how.
 
 usage: PYTHONPATH=bench:tests python3 -m twin.invented NORN PROMETHEUS [--seed N] [--seeds COUNT] [--at-once COUNT]
 """

@@ -1,4 +1,4 @@
-"""Checks that kube-prometheus's recording rules make up for long outages; docs/twin-test.md says how.
+"""Checks that kube-prometheus's recording rules make up for long outages; tests/README.md says how.
 
 usage: PYTHONPATH=bench:tests python3 -m twin.long_outages NORN KUBE-PROMETHEUS/manifests
 """

@@ -1,4 +1,4 @@
-"""Restarts and kills rulers whose groups all record the same names, as Sloth and Pyrra write them; docs/twin-test.md says how.
+"""Restarts and kills rulers whose groups all record the same names, as Sloth and Pyrra write them; tests/README.md says how.
 
 usage: PYTHONPATH=bench:tests python3 -m twin.objectives NORN PROMETHEUS [--seed N] [--seeds COUNT] [--objectives COUNT]
 """

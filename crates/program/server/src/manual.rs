@@ -11,6 +11,14 @@ use route_table::{Access, Endpoint, RouteTable, get};
 const TEMPLATE: &str = include_str!("manual/page.html");
 const NOT_FOUND: (StatusCode, &str) = (StatusCode::NOT_FOUND, "the manual has no such page\n");
 
+/// The pages that earlier releases served, each with the page that now has its sections.
+const MERGED_PAGES: [(&str, &str); 4] = [
+    ("costs.md", "sizing.md"),
+    ("operations/a-node-is-slow.md", "operations/a-node-dies.md"),
+    ("operations/from-plain-manifests.md", "operations/from-prometheus.md"),
+    ("operations/replace-a-node.md", "operations/a-node-dies.md"),
+];
+
 /// Pages in Markdown, each after its path below `docs/`.
 #[derive(Clone, Copy, Debug)]
 pub struct Manual(pub &'static [(&'static str, &'static str)]);
@@ -54,6 +62,8 @@ impl Manual {
     }
 
     fn find(self, page: &str) -> Option<&'static str> {
+        let page =
+            MERGED_PAGES.iter().find(|(former, _)| *former == page).map_or(page, |(_, present)| *present);
         self.0.iter().find(|(path, _)| *path == page).map(|(_, markdown)| *markdown)
     }
 
