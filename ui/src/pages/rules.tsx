@@ -8,10 +8,12 @@ import { ruleLink } from '../alertmanager/source';
 import { FailedNotifications } from '../alertmanager/trouble';
 import { type Rule, type RuleGroup, useApi } from '../api';
 import { useClusters } from '../clusters/known';
-import { ago, count, duration, plural, seconds, time } from '../format';
+import { ago, count, duration, plural, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, Notice, Page, Pill } from '../parts';
+import { BackfillNotices, type IncompleteRules, indexIncompleteRules } from '../rules/backfill';
 import { findHealth, HEALTHS, Problems, rankRules, State } from '../rules/health';
 import { countClusters, joinNamesakes, NamesakeTable } from '../rules/namesakes';
+import { findSource } from '../rules/source';
 
 const EVERY_MS = 10_000;
 
@@ -40,21 +42,6 @@ const columns = (group: RuleGroup): Column<Rule>[] => [
   { title: 'Duration', isNumber: true, cell: (rule) => seconds(rule.evaluationTime), sort: (rule) => rule.evaluationTime },
 ];
 
-function quoteForShell(text: string): string {
-  return /^[\w./:-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
-}
-
-/** Tells where a group comes from by the name of its file, which is all that Prometheus's API has for that. */
-function findSource(group: RuleGroup): { kind: string; name: string } {
-  // The file of another cluster's group begins with the name of that cluster.
-  const prefix = `${group.cluster?.name}:`;
-  const file = group.file.startsWith(prefix) ? group.file.slice(prefix.length) : group.file;
-  const [, tenant, namespace] = /^ruler-api(?:@([^/]+))?\/(.+)$/.exec(file) ?? [];
-  if (namespace) return { kind: tenant ? `ruler API, tenant ${tenant}, namespace` : 'ruler API, namespace', name: namespace };
-  const [, resource] = /^([^/]+)-[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}\.yaml$/.exec(file) ?? [];
-  return resource ? { kind: 'PrometheusRule', name: resource } : { kind: 'file', name: file };
-}
-
 function GroupSource({ group }: { group: RuleGroup }) {
   const { kind, name } = findSource(group);
   return (
@@ -64,41 +51,7 @@ function GroupSource({ group }: { group: RuleGroup }) {
   );
 }
 
-function BackfillCommand({ group, span, flag }: { group: RuleGroup; span: { start: string; end: string }; flag?: string }) {
-  const source = findSource(group);
-  // Other groups must be copied into a file first.
-  const file = source.kind === 'file' ? source.name : 'FILE';
-  // The span includes its end, and --end does not.
-  const end = new Date(Date.parse(span.end) + 1).toISOString();
-  const words = ['norn backfill', quoteForShell(file), flag, `--group=${quoteForShell(group.name)}`, `--start=${span.start}`, `--end=${end}`];
-  return (
-    <div className="mono" style={{ overflowWrap: 'anywhere', userSelect: 'all' }}>
-      {words.filter(Boolean).join(' ')}
-    </div>
-  );
-}
-
-/** The times for which a group's results are missing or doubtful, each with the command that repairs them. */
-function BackfillNotices({ group }: { group: RuleGroup }) {
-  return (
-    <>
-      {group.missingResults?.map((span) => (
-        <Notice tone="warn" key={span.start}>
-          {`Evaluations from ${time(Date.parse(span.start))} to ${time(Date.parse(span.end))} were missed and not made up for (${span.reason}). First fill the groups whose series this one reads, or it stores wrong values. Once all its input is complete, this command fills them:`}
-          <BackfillCommand group={group} span={span} />
-        </Notice>
-      ))}
-      {group.lateInput && (
-        <Notice tone="warn">
-          {`Input from ${time(Date.parse(group.lateInput.start))} to ${time(Date.parse(group.lateInput.end))} arrived late, so results for that time may be missing or wrong. Once all of it has arrived, this command computes them again:`}
-          <BackfillCommand group={group} span={group.lateInput} flag="--replace" />
-        </Notice>
-      )}
-    </>
-  );
-}
-
-function GroupCard({ group, isMeant }: { group: RuleGroup; isMeant: (rule: Rule) => boolean }) {
+function GroupCard({ group, incomplete, isMeant }: { group: RuleGroup; incomplete: IncompleteRules; isMeant: (rule: Rule) => boolean }) {
   const { areMany } = useClusters().known;
   const rows = group.rules.filter(isMeant).toSorted((a, b) => rankRules([a]) - rankRules([b]));
   return (
@@ -110,19 +63,19 @@ function GroupCard({ group, isMeant }: { group: RuleGroup; isMeant: (rule: Rule)
         </span>
       }
     >
-      <BackfillNotices group={group} />
+      <BackfillNotices group={group} incomplete={incomplete} />
       <DataTable label={`Rules of ${group.name}`} rows={rows} columns={columns(group)} id={(rule, at) => `${rule.name} ${at}`} />
     </Card>
   );
 }
 
-function NamesakeCard({ groups, isMeant }: { groups: RuleGroup[]; isMeant: (rule: Rule) => boolean }) {
+function NamesakeCard({ groups, incomplete, isMeant }: { groups: RuleGroup[]; incomplete: IncompleteRules; isMeant: (rule: Rule) => boolean }) {
   return (
     <Card title={`${groups[0]!.name} in ${plural(countClusters(groups), 'cluster')}`}>
       {groups.filter((group) => group.missingResults ?? group.lateInput).map((group) => (
         <div key={`${group.cluster?.name} ${group.file}`}>
           <strong>In {group.cluster?.name}:</strong>
-          <BackfillNotices group={group} />
+          <BackfillNotices group={group} incomplete={incomplete} />
         </div>
       ))}
       <NamesakeTable groups={groups} isMeant={isMeant} />
@@ -150,6 +103,7 @@ export default function RulesPage() {
           const blind = all.filter((rule) => findHealth(rule).value === 'blind').length;
           const clusters = [...new Set([...groups.map((group) => group.cluster?.name ?? ''), cluster])].filter(Boolean).toSorted();
           const ofCluster = groups.filter((group) => cluster === '' || group.cluster?.name === cluster);
+          const incomplete = indexIncompleteRules(ofCluster);
           const cards = joinNamesakes(ofCluster).map((named) => ({ named, meant: named.flatMap((group) => group.rules.filter(isMeant)) }));
           const found = cards.filter(({ meant }) => meant.length > 0).toSorted((a, b) => rankRules(a.meant) - rankRules(b.meant));
           return (
@@ -165,7 +119,7 @@ export default function RulesPage() {
               {found.map(({ named }) => {
                 const group = named[0]!;
                 const key = `${group.cluster?.name} ${group.file} ${group.name}`;
-                return named.length > 1 ? <NamesakeCard key={key} groups={named} isMeant={isMeant} /> : <GroupCard key={key} group={group} isMeant={isMeant} />;
+                return named.length > 1 ? <NamesakeCard key={key} groups={named} incomplete={incomplete} isMeant={isMeant} /> : <GroupCard key={key} group={group} incomplete={incomplete} isMeant={isMeant} />;
               })}
             </>
           );
