@@ -5,7 +5,7 @@
 
 Each scrapes the targets, evaluates kube-prometheus's rules and answers its open dashboards, until Norn and Prometheus have
 cut their blocks. That takes a window for each cut, and 0.75 more. It prints processor time and memory for each period, in all
-and for each role, and then the time that it takes to open a dashboard.
+and for each role.
 
 The exit status is 1 if a system lacks samples or blocks, or if a rule or a refresh failed or was skipped.
 bench/METHODS.md has the method. It needs the packages of bench/requirements.txt.
@@ -27,10 +27,10 @@ from workload.files import Files
 from workload.kubernetes import CHURN_AHEAD, kubernetes
 from workload.live import recorded_names
 from workload.measure import Table
-from workload.monitors import Job, add_system_flags, report_scrapes, start_monitors
+from workload.monitors import Job, add_system_flags, count_missed_evaluations, report_scrapes, start_monitors
 from workload.samples import Data
 from workload.targets import Page, Targets, make_pages, sum_over_period
-from workload.viewers import Viewer, open_dashboards, report_openings
+from workload.viewers import Viewer, open_dashboards
 
 DASHBOARDS = ["k8s-resources-cluster", "k8s-resources-namespace", "nodes"]
 SCRAPE_INTERVAL_SECONDS = 30
@@ -54,15 +54,6 @@ def choose_window_ms(seconds: int, now_ms: int) -> int:
 def count_blocks(system: System) -> int:
     name = "prometheus_tsdb_blocks_loaded" if system.name == "prometheus" else "norn_ingester_blocks_published_total"
     return round(sum(system.metric(process, name) for process in system.running))
-
-
-def count_missed_evaluations(system: System) -> int:
-    name = "vmalert_iteration_missed_total" if system.name == "victoria" else "prometheus_rule_group_iterations_missed_total"
-    # Norn counts the evaluations during which a group had no ruler only in the second metric. Others may be in both.
-    counts = [
-        sum(system.metric(process, one) for process in system.running) for one in (name, "norn_ruler_recordings_missed_total")
-    ]
-    return round(max(counts))
 
 
 def describe_period(usage: Usage, viewer: Viewer, start: float) -> dict[str, object]:
@@ -173,12 +164,6 @@ def measure(lab: Lab, args: argparse.Namespace, files: Files) -> bool:
     time.sleep(max(0, end + SCRAPE_INTERVAL_SECONDS - time.time()))
     has_samples = report_scrapes(table, monitors, targets, start, end)
     has_worked = report_work(table, viewers, files, start, end - RULE_DELAY_SECONDS)
-    dashboards = {name: suites.panels(files, variables, name) for name in args.dashboards}
-    missed_before = {system.name: count_missed_evaluations(system) for system in monitors}
-    report_openings(monitors, dashboards, args.viewers, peer).notes(
-        "evaluations missed meanwhile",
-        {system.name: count_missed_evaluations(system) - missed_before[system.name] for system in monitors},
-    )
     return has_samples and has_worked and not any(missed.values()) and not any(skipped.values())
 
 
@@ -191,10 +176,9 @@ def main() -> None:
     parser.add_argument("--dashboards", nargs="+", default=DASHBOARDS, help=f"by default {' '.join(DASHBOARDS)}")
     parser.add_argument("--refresh", type=int, default=30, help="seconds between two refreshes of a dashboard")
     parser.add_argument("--cuts", type=int, default=1, help="the windows that become blocks during the run")
-    parser.add_argument("--viewers", type=int, default=20, help="who open a dashboard at the same moment, after the run")
     args = parser.parse_args()
-    if args.cuts < 1 or args.viewers < 1:
-        parser.error("--cuts and --viewers must be at least 1")
+    if args.cuts < 1:
+        parser.error("--cuts must be at least 1")
     if (args.cuts + WINDOWS_BEYOND_CUTS) * args.window * 1000 > CHURN_AHEAD:
         parser.error(f"pods are replaced for {CHURN_AHEAD // 1000} seconds: choose fewer --cuts or a shorter --window")
     if args.window < WINDOW_SECONDS_MIN:

@@ -13,11 +13,12 @@ load        fills that directory
 measure     processor time, memory and answers of queries
 live        what rules cost when the systems evaluate them themselves
 
-For the loads in real time, which are writes.py, scraping.py and whole_job.py:
+For the loads in real time, which are writes.py, scraping.py, whole_job.py and crowd.py:
 
 pods        a data set of equal targets
 targets     serves a data set as scrape targets, and checks what was stored
 senders     pushes it
 monitors    systems that scrape and evaluate rules
-viewers     people who look at their dashboards
+viewers     dashboards that stay open
+grafana     viewers who refresh and cancel as Grafana does
 """

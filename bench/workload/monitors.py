@@ -22,6 +22,12 @@ class Job(NamedTuple):
     rule_groups: Sequence[object] = ()
     window_ms: int = 2 * HOUR
 
+    def make_config(self, system: System) -> dict[str, object]:
+        """Writes a system's rules.yml, and returns its prometheus.yml."""
+        rule_files = [str(system.file("rules.yml", {"groups": self.rule_groups}))]
+        rules = {"global": {"evaluation_interval": f"{RULE_INTERVAL_SECONDS}s"}, "rule_files": rule_files}
+        return self.targets.make_config() | rules
+
 
 def add_system_flags(parser: argparse.ArgumentParser, default: list[str]) -> None:
     choices = ["prometheus", "victoria", *LAYOUTS]
@@ -37,16 +43,14 @@ def start_monitors(lab: Lab, args: argparse.Namespace, job: Job) -> list[System]
 
 
 def start_monitor(lab: Lab, name: str, args: argparse.Namespace, job: Job) -> System:
-    rule_file = str(System(lab, name).file("rules.yml", {"groups": job.rule_groups}))
-    config = job.targets.make_config()
-    config |= {"global": {"evaluation_interval": f"{RULE_INTERVAL_SECONDS}s"}, "rule_files": [rule_file]}
+    config = job.make_config(System(lab, name))
     norn = args.before if name.endswith(BEFORE) else args.norn
     window = f"{job.window_ms}ms"
     match name.removesuffix(BEFORE):
         case "prometheus":
             return systems.prometheus(lab, args.peers, f"--storage.tsdb.min-block-duration={window}", config=config)
         case "victoria":
-            return start_victoria(lab, args.peers, job, rule_file)
+            return start_victoria(lab, args.peers, job, f"{lab.home / name}/rules.yml")
         case "standalone":
             return systems.standalone(lab, norn, f"--storage.block-duration={window}", name=name, config=config)
     flag = f"--config.prometheus-file={lab.home / name}/prometheus.yml"
@@ -76,6 +80,15 @@ def start_victoria(lab: Lab, peers: str, job: Job, rule_file: str) -> System:
         system.serve(program, address, [f"{peers}/{program}", f"-httpListenAddr={address}", *own_flags])
     system.wait_ready()
     return system
+
+
+def count_missed_evaluations(system: System) -> int:
+    name = "vmalert_iteration_missed_total" if system.name == "victoria" else "prometheus_rule_group_iterations_missed_total"
+    # Norn counts the evaluations during which a group had no ruler only in the second metric. Others may be in both.
+    counts = [
+        sum(system.metric(process, one) for process in system.running) for one in (name, "norn_ruler_recordings_missed_total")
+    ]
+    return round(max(counts))
 
 
 def report_scrapes(table: Table, monitors: Sequence[System], targets: Targets, start: float, end: float) -> bool:

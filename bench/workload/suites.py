@@ -21,13 +21,13 @@ class Query:
     # For a list, its path in the API. The expression is then its selector.
     path: str = ""
 
-    def url(self, server: str, end: int, graph_parameters: Mapping[str, str]) -> str:
+    def url(self, server: str, end: float, graph_parameters: Mapping[str, str]) -> str:
         if self.path:
             return api_url(server, self.path, start=end - self.seconds, end=end, **{"match[]": self.expression})
         if not self.seconds:
             return api_url(server, "query", query=self.expression, time=end)
         # Grafana aligns a range to its step.
-        end -= end % self.step
+        end = int(end) // self.step * self.step
         times = {"start": end - self.seconds, "end": end, "step": self.step}
         return api_url(server, "query_range", query=self.expression, **times, **graph_parameters)
 
