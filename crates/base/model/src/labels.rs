@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 pub use self::filter::NameFilter;
 pub use self::stored::LabelIter;
-use self::stored::{compare, stored_labels};
+use self::stored::{compare, insert_defaults, stored_labels, value_of_label};
 pub use crate::go_literal::quote;
 use crate::varint::{ByteCursor, push_bytes, unsigned_len};
 
@@ -24,6 +24,8 @@ pub const METRIC_NAME: &str = "__name__";
 const LENGTH_BYTES_MAX: usize = 5;
 /// The overhead of a shared allocation: two reference counts.
 const ARC_HEADER_BYTES: usize = 16;
+/// Enough for the labels of a container.
+const PREFETCHES_MAX: usize = 3;
 
 /// An immutable set of labels, the identity of a series.
 ///
@@ -185,18 +187,27 @@ impl LabelSet {
     /// Returns the set plus the labels of `defaults` whose names it lacks.
     pub fn with_defaults(&self, defaults: &Self) -> Self {
         let mut bytes = Vec::with_capacity(self.0.len() + defaults.0.len());
-        let mut rest = self.as_bytes();
-        for (name, default) in stored_labels(&defaults.0) {
-            let earlier = stored_labels(rest).take_while(|(own, _)| own.iter().lt(name));
-            let (earlier, later) = rest.split_at(earlier.map(|(_, label)| label.len()).sum());
-            bytes.extend_from_slice(earlier);
-            rest = later;
-            if stored_labels(rest).next().is_none_or(|(own, _)| own != name) {
-                bytes.extend_from_slice(default);
+        bytes.extend_from_slice(&self.0);
+        insert_defaults(&mut bytes, &defaults.0);
+        Self(bytes.into())
+    }
+
+    /// Returns the labels that a predicate of name and value keeps, plus those of `defaults` whose names they lack.
+    pub fn filtered_with_defaults(&self, keep: impl Fn(&[u8], &[u8]) -> bool, defaults: &Self) -> Self {
+        let mut bytes = Vec::with_capacity(self.0.len() + defaults.0.len());
+        for (name, label) in stored_labels(&self.0) {
+            if keep(name, value_of_label(label)) {
+                bytes.extend_from_slice(label);
             }
         }
-        bytes.extend_from_slice(rest);
+        insert_defaults(&mut bytes, &defaults.0);
         Self(bytes.into())
+    }
+
+    /// Starts loading the set into the processor's cache. A walk jumps from length to length, and would wait for each line.
+    #[inline]
+    pub fn prefetch(&self) {
+        self.0.chunks(crate::prefetch::BYTES_MAX).take(PREFETCHES_MAX).for_each(crate::prefetch);
     }
 
     /// Returns the set without the named labels.

@@ -6,7 +6,7 @@
 /// The size of a cache line on the processors that Norn runs on; where it is larger, some hints repeat.
 const LINE_BYTES: usize = 64;
 /// Of a longer value only this much is asked for: the processor notices by itself that the rest is read in order.
-const BYTES_MAX: usize = 4 * LINE_BYTES;
+pub(crate) const BYTES_MAX: usize = 4 * LINE_BYTES;
 
 /// Starts loading some items into the cache, without what they point to.
 #[inline]

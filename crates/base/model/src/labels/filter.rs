@@ -6,7 +6,7 @@
 use std::cmp::Ordering;
 
 use super::LabelSet;
-use super::stored::stored_labels;
+use super::stored::{insert_defaults, stored_labels};
 
 /// The labels with some names, or all others.
 #[derive(Clone, Debug)]
@@ -45,18 +45,24 @@ impl<'a> NameFilter<'a> {
         self.names.binary_search(&name).is_ok() == self.keeps_listed
     }
 
-    /// Returns the labels of a set that are kept; a clone if a filter of dropped names finds none of them.
+    /// Returns the labels of a set that are kept; a clone if those are all.
     pub fn apply(&self, labels: &LabelSet) -> LabelSet {
-        let mut has_listed = false;
-        if !self.keeps_listed {
-            self.walk(labels, |_, is_listed| has_listed |= is_listed);
-            if !has_listed {
-                return labels.clone();
-            }
-        }
         let mut bytes = Vec::with_capacity(labels.0.len());
         self.write(labels, &mut bytes);
-        LabelSet(bytes.into())
+        if bytes.len() == labels.0.len() { labels.clone() } else { LabelSet(bytes.into()) }
+    }
+
+    /// Returns the labels of a set that are kept, plus those of `defaults` whose names they lack.
+    pub fn apply_with_defaults(&self, labels: &LabelSet, defaults: &LabelSet) -> LabelSet {
+        let mut bytes = Vec::with_capacity(labels.0.len() + defaults.0.len());
+        self.write(labels, &mut bytes);
+        insert_defaults(&mut bytes, &defaults.0);
+        if *bytes == *labels.0 { labels.clone() } else { LabelSet(bytes.into()) }
+    }
+
+    /// Returns a filter that keeps the labels that this one drops.
+    pub fn inverted(&self) -> Self {
+        Self { names: self.names.clone(), keeps_listed: !self.keeps_listed }
     }
 
     /// Appends the stored form of the labels that are kept, without creating a set.
@@ -71,20 +77,19 @@ impl<'a> NameFilter<'a> {
     /// Visits the stored form in order: each listed label, and the runs of other labels between them.
     fn walk(&self, labels: &LabelSet, mut visit: impl FnMut(&[u8], bool)) {
         let bytes = labels.as_bytes();
-        let mut labels = stored_labels(bytes).peekable();
         let mut run = 0..0;
         for listed in &self.names {
-            while let Some((name, label)) = labels.peek() {
+            for (name, label) in stored_labels(&bytes[run.end..]) {
                 match name.iter().cmp(listed.as_bytes()) {
                     Ordering::Less => run.end += label.len(),
                     Ordering::Equal => {
                         visit(&bytes[run.clone()], false);
                         visit(label, true);
                         run = run.end + label.len()..run.end + label.len();
+                        break;
                     }
                     Ordering::Greater => break,
                 }
-                labels.next();
             }
         }
         visit(&bytes[run.start..], false);
@@ -112,6 +117,7 @@ mod tests {
             let has = |names: &[String], name: &str| names.iter().any(|one| one == name);
             let expected = labels.filtered(|name| has(&listed, name) == keeps_listed && !has(&dropped, name));
             prop_assert_eq!(&filter.apply(&labels), &expected);
+            prop_assert_eq!(&filter.apply_with_defaults(&labels, &filter.inverted().apply(&labels)), &labels);
             prop_assert_eq!(labels.filtered(|name| filter.keeps(name)), expected);
         }
     }

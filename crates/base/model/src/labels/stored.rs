@@ -1,5 +1,5 @@
 //! Walks the stored form of label sets. Queries do this several times for each series, so the usual set, ASCII
-//! with texts below 128 bytes, needs no function call per string.
+//! with texts below 16 KiB, needs no function call per string.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -34,6 +34,9 @@ pub(super) fn compare(a: &[u8], b: &[u8]) -> Ordering {
 fn text_at(bytes: &[u8], start: usize) -> Range<usize> {
     match bytes[start] {
         length @ ..0x80 => start + 1..start + 1 + usize::from(length),
+        low if bytes[start + 1] < 0x80 => {
+            start + 2..start + 2 + (usize::from(low & 0x7f) | usize::from(bytes[start + 1]) << 7)
+        }
         _ => long_text_at(bytes, start),
     }
 }
@@ -70,22 +73,48 @@ fn common_prefix(a: &[u8], b: &[u8]) -> usize {
 }
 
 /// Returns whether arbitrary bytes are a valid set of the usual kind; after `false` they may still be valid.
-pub(super) fn is_valid_ascii(mut bytes: &[u8]) -> bool {
-    fn text<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-        let length = bytes.split_off_first().filter(|length| **length > 0)?;
-        bytes.split_off(..usize::from(*length))
+pub(super) fn is_valid_ascii(bytes: &[u8]) -> bool {
+    fn take_text<'a>(rest: &mut &'a [u8], long_texts: &mut usize) -> Option<&'a [u8]> {
+        let mut length = usize::from(*rest.split_off_first().filter(|length| **length > 0)?);
+        if length >= 0x80 {
+            let high = rest.split_off_first().filter(|high| (1..0x80).contains(*high))?;
+            length = length & 0x7f | usize::from(*high) << 7;
+            *long_texts += 1;
+        }
+        rest.split_off(..length)
     }
-    if !bytes.is_ascii() {
-        return false;
-    }
+    // Sums that fit a byte let the compiler add many at a time. This pass also brings the bytes into the cache in their order.
+    let high_bits: usize =
+        bytes.chunks(128).map(|part| usize::from(part.iter().map(|byte| byte >> 7).sum::<u8>())).sum();
+    let mut rest = bytes;
+    let mut long_texts = 0;
     let mut previous: &[u8] = b"";
-    while !bytes.is_empty() {
-        match (text(&mut bytes), text(&mut bytes)) {
+    while !rest.is_empty() {
+        match (take_text(&mut rest, &mut long_texts), take_text(&mut rest, &mut long_texts)) {
             (Some(name), Some(_)) if name.iter().gt(previous) => previous = name,
             _ => return false,
         }
     }
-    true
+    // The length of a long text, such as the `id` of a cgroup, has one high bit. Any other belongs to a text.
+    high_bits == long_texts
+}
+
+/// Returns the value within the stored form of one label.
+pub(super) fn value_of_label(label: &[u8]) -> &[u8] {
+    &label[text_at(label, text_at(label, 0).end)]
+}
+
+/// Inserts the labels of `defaults` whose names a stored form lacks.
+pub(super) fn insert_defaults(bytes: &mut Vec<u8>, defaults: &[u8]) {
+    let mut at = 0;
+    for (name, default) in stored_labels(defaults) {
+        let earlier = stored_labels(&bytes[at..]).take_while(|(own, _)| own.iter().lt(name));
+        at += earlier.map(|(_, label)| label.len()).sum::<usize>();
+        if stored_labels(&bytes[at..]).next().is_none_or(|(own, _)| own != name) {
+            bytes.extend_from_slice(default);
+            bytes[at..].rotate_right(default.len());
+        }
+    }
 }
 
 /// Returns the value of a label, or `""`.

@@ -39,6 +39,17 @@ fn refuses_malformed_bytes() {
 }
 
 #[test]
+fn a_long_value_is_checked_quickly_and_wholly() {
+    let labels = LabelSet::from_pairs([("id", "x".repeat(200)), ("pod", "a".to_owned())]);
+    assert!(stored::is_valid_ascii(labels.as_bytes()));
+    for at in 0..labels.as_bytes().len() {
+        let mut bytes = labels.as_bytes().to_vec();
+        bytes[at] ^= 0x80;
+        assert!(LabelSet::from_bytes(&bytes).is_err(), "{at}");
+    }
+}
+
+#[test]
 fn the_hash_never_changes() {
     let labels = LabelSet::from_pairs([("__name__", "up"), ("job", "node")]);
     assert_eq!(labels.stable_hash(), 10_531_563_476_587_396_253);
