@@ -6,6 +6,7 @@
 //! shards, where those of `rules_to_look_up` are searched.
 
 pub(crate) mod memory;
+mod open_series;
 mod run;
 
 use std::collections::{BTreeSet, HashSet};
@@ -20,6 +21,7 @@ use session::{ClusterSession, LiveMembership, LossLog, SessionError};
 use storage::{Appender, MemoryPool};
 use tracing::warn;
 
+use self::open_series::OpenSeries;
 use self::run::EvaluationTotals;
 pub(crate) use self::run::GroupLost;
 use crate::RulerError;
@@ -45,7 +47,7 @@ pub(crate) struct GroupEvaluator {
     recorder: GroupRecorder,
     memory: Arc<MemoryPool>,
     /// By the index of their rule.
-    open_series: Vec<HashSet<LabelSet>>,
+    open_series: Vec<OpenSeries>,
     inherited: HashSet<LabelSet>,
     /// The rules, by index, of which another ruler may have left series open.
     rules_to_look_up: Vec<usize>,
@@ -73,7 +75,7 @@ impl GroupEvaluator {
     ) -> Self {
         let GroupEndings { group, session, appender, .. } = endings.clone();
         let rules_to_look_up = (0..group.rules.len()).collect();
-        let open_series = vec![HashSet::new(); group.rules.len()];
+        let open_series = vec![OpenSeries::default(); group.rules.len()];
         let inherited = HashSet::new();
         Self {
             group,
@@ -96,7 +98,7 @@ impl GroupEvaluator {
 
     /// Forgets the written series and firing alerts: another ruler may have the group by now.
     pub(crate) fn forget(&mut self) {
-        self.open_series.iter_mut().for_each(HashSet::clear);
+        self.open_series.fill(OpenSeries::default());
         self.inherited.clear();
         self.rules_to_look_up = (0..self.group.rules.len()).collect();
         drop(self.alerts.leave());
@@ -117,7 +119,7 @@ impl GroupEvaluator {
     /// Returns the state for the group's next worker.
     pub(crate) fn leave(&mut self) -> WorkerState {
         let inherited = std::mem::take(&mut self.inherited);
-        let series = self.open_series.iter_mut().flat_map(HashSet::drain).chain(inherited).collect();
+        let series = self.open_series.iter_mut().flat_map(OpenSeries::take_all).chain(inherited).collect();
         WorkerState { series, alerts: self.alerts.leave(), progress: self.former_progress }
     }
 

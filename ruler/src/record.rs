@@ -1,8 +1,7 @@
 //! From a query's result to the series that a recording rule writes. Pure.
 
-use std::collections::HashSet;
-
 use config::rules::RecordingRule;
+use hashbrown::HashSet;
 use model::LabelSet;
 use model::labels::METRIC_NAME;
 use selection::ExternalLabels;
@@ -23,15 +22,20 @@ pub(crate) fn name_results<V>(
     external: &ExternalLabels,
     limit: u64,
 ) -> Result<Vec<(LabelSet, V)>, RulerError> {
+    let of_rule = rule.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let of_rule: Vec<(&str, &str)> =
+        [(METRIC_NAME, rule.record.as_str())].into_iter().chain(of_rule).collect();
+    let added = external.canonical(&LabelSet::from_pairs(of_rule.iter().copied()));
+    let of_cluster: Vec<_> =
+        external.own_pairs().map(|(name, value)| (name.as_bytes(), value.as_bytes())).collect();
+    let is_kept = |name: &[u8], value: &[u8]| {
+        of_rule.iter().all(|(replaced, _)| replaced.as_bytes() != name)
+            && !of_cluster.contains(&(name, value))
+    };
     let mut seen = HashSet::with_capacity(samples.len());
     let mut named = Vec::with_capacity(samples.len());
     for QuerySample { labels, value } in samples {
-        let mut builder = labels.to_builder();
-        builder.set(METRIC_NAME, rule.record.as_str());
-        for (name, value) in &rule.labels {
-            builder.set(name.as_str(), value.as_str());
-        }
-        let labels = external.canonical(&builder.build());
+        let labels = labels.filtered_with_defaults(is_kept, &added);
         if !seen.insert(labels.clone()) {
             return Err(RulerError::SameLabelset);
         }
@@ -46,6 +50,7 @@ pub(crate) fn name_results<V>(
 #[cfg(test)]
 mod tests {
     use model::SampleValue;
+    use proptest::prelude::*;
 
     use super::*;
 
@@ -84,6 +89,23 @@ mod tests {
             0,
             Ok(&[&[("__name__", "job:x"), ("a", "new"), ("c", "3")]]),
         );
+    }
+
+    proptest! {
+        #[test]
+        fn the_labels_are_those_of_a_builder(
+            own in prop::collection::btree_map("A|__name__|cluster|[a-d]", "eu|us|é{70}", 0..5),
+            of_rule in prop::collection::btree_map("A|cluster|[a-d]", "eu|us|", 0..3),
+        ) {
+            let mut builder = LabelSet::from_pairs(&own).to_builder();
+            builder.set(METRIC_NAME, "job:x");
+            for (name, value) in &of_rule {
+                builder.set(name, value);
+            }
+            let expected: Vec<_> = builder.iter().filter(|pair| *pair != ("cluster", "eu")).collect();
+            let [own, of_rule] = [&own, &of_rule].map(|map| Vec::from_iter(map.iter().map(|(n, v)| (&**n, &**v))));
+            check(&[&own], &of_rule, 0, Ok(&[&expected]));
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! 3. The series of several rules are appended at the same time, so that they share log entries and disk syncs. Each rule still has an
 //!    append of its own, and so its own errors.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use config::rules::{AlertingRule, RuleConfig};
 use futures::StreamExt as _;
 use futures::future::join_all;
-use model::{LabelSet, SampleValue, TimestampMs, stale_nan};
+use model::{SampleValue, TimestampMs, stale_nan};
 use service::chain;
 use session::LiveMembership;
 use storage::{AppendOutcome, MemoryReservation, ReaderClass};
@@ -63,8 +63,6 @@ struct RuleWrite {
     series: RuleSeries,
     /// The staleness markers of the series that the rule no longer produces.
     markers: RuleSeries,
-    /// The labels of `series`.
-    returned: HashSet<LabelSet>,
     reservation: MemoryReservation,
 }
 
@@ -145,17 +143,11 @@ impl GroupEvaluator {
                 series
             }
         };
-        let returned: HashSet<LabelSet> = series.iter().map(|(labels, _)| labels.clone()).collect();
-        // A series goes on under its canonical labels when one of its labels has become the cluster's.
+        self.open_series[index].add_result(series.iter().map(|(labels, _)| labels));
         let external = session::external_labels(&self.session.state());
-        let goes_on =
-            |labels: &LabelSet| returned.contains(labels) || returned.contains(&external.canonical(labels));
-        let vanished = self.open_series[index].iter().filter(|labels| !goes_on(labels));
+        let vanished = self.open_series[index].list_vanished(&external);
         let markers = vanished.map(|labels| (labels.clone(), SampleValue::Float(stale_nan()))).collect();
-        // Series are remembered from before they are stored until their markers are, so they are ended even after an
-        // interruption.
-        self.open_series[index].extend(returned.iter().cloned());
-        Ok(RuleWrite { series, markers, returned, reservation })
+        Ok(RuleWrite { series, markers, reservation })
     }
 
     /// Reserves the memory for a rule's result. A refusal leaves its series and alerts as they are.
@@ -202,29 +194,29 @@ impl GroupEvaluator {
         let time_ms = eval_ms - self.group.query_offset_ms;
         let stores = writes.into_iter().map(|(progress, write)| self.store(progress, write, time_ms));
         for (progress, stored) in join_all(stores).await {
-            let result = stored.and_then(|(returned, outcome)| {
-                let series = returned.len();
-                self.open_series[progress.index] = returned;
-                check_series_limits(series, &outcome)
+            let result = stored.and_then(|outcome| {
+                let open_series = &mut self.open_series[progress.index];
+                open_series.forget_vanished();
+                check_series_limits(open_series.len(), &outcome)
             });
             self.finish_rule(progress, result, eval_ms, totals);
         }
     }
 
-    /// Stores a rule's series and then its markers; returns the labels of the series, and what became of them.
+    /// Stores a rule's series and then its markers; returns what became of the series.
     async fn store(
         &self,
         mut progress: RuleProgress,
-        RuleWrite { series, markers, returned, reservation }: RuleWrite,
+        RuleWrite { series, markers, reservation }: RuleWrite,
         time_ms: TimestampMs,
-    ) -> (RuleProgress, Result<(HashSet<LabelSet>, AppendOutcome), RulerError>) {
+    ) -> (RuleProgress, Result<AppendOutcome, RulerError>) {
         let began = Instant::now();
         let stored = async {
             let outcome = append(&*self.appender, series, time_ms).await.map_err(RulerError::Append)?;
             self.warn_refused(progress.index, &outcome);
             // Refused markers are not an error: another rule may write the same series by now.
             append(&*self.appender, markers, time_ms).await.map_err(RulerError::AppendStale)?;
-            Ok((returned, outcome))
+            Ok(outcome)
         };
         let stored = stored.await;
         drop(reservation);
