@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use head::{Head, HeadError, HeadSelection, HeadSeries, SelectionCache};
+use head::{Head, HeadError, HeadSelection, SelectionCache};
 use model::{MatchOp, Matcher, SeriesForm, TimeRange, TimestampMs};
 use proto::error::kind_of_status;
-use selection::{ExternalLabels, FormReport, PartSeries, SeriesSelector, merge_attached, merge_series};
+use selection::{ExternalLabels, FormReport, SelectedPart, SeriesSelector, merge_heads};
 use service::WorkSize;
 use storage::{MemoryReservation, QueryMemory, SelectRequest, SeriesSet, StorageError, WantedSamples};
 use tonic::Status;
@@ -29,7 +29,7 @@ pub(crate) struct HeadsOfRequest {
 
 /// The series that a select has found in one head, with external labels.
 struct HeadPart {
-    series: Vec<PartSeries>,
+    selected: SelectedPart,
     /// `None` if there is no series.
     form: Option<SeriesForm>,
     memory: MemoryReservation,
@@ -60,12 +60,13 @@ impl HeadsOfRequest {
                 WantedSamples::All => selection,
                 WantedSamples::Newest => selection.newest_only(),
             };
-            let (series, reservation) = collect_series(head, selection, series_max, &memory)?;
-            let form = (!series.is_empty()).then(|| find_stored_form(head, &matchers, &external, range));
-            Ok((series, reservation, form))
+            let (selected, reservation) = collect_series(head, selection, series_max, &memory)?;
+            let form =
+                (!selected.series.is_empty()).then(|| find_stored_form(head, &matchers, &external, range));
+            Ok((selected, reservation, form))
         });
-        let (series, memory, form) = work.await?;
-        Ok(HeadPart { series, form: form.transpose()?, memory })
+        let (selected, memory, form) = work.await?;
+        Ok(HeadPart { selected, form: form.transpose()?, memory })
     }
 }
 
@@ -75,19 +76,17 @@ fn collect_series(
     mut selection: HeadSelection,
     series_max: usize,
     memory: &QueryMemory,
-) -> Result<(Vec<PartSeries>, MemoryReservation), HeadError> {
-    let mut series = Vec::new();
+) -> Result<(SelectedPart, MemoryReservation), HeadError> {
+    let mut part = SelectedPart { series: Vec::new(), is_ascending: selection.is_ascending() };
     let mut reservation = memory.empty();
-    while let Some(slice) = selection.next_slice(head)? {
-        let count_before = series.len();
-        if count_before + slice.len() > series_max {
+    while let Some(slice) = selection.next_samples(head)? {
+        if part.series.len() + slice.len() > series_max {
             return Err(HeadError::TooManySeries { limit: series_max });
         }
-        series.extend(slice.into_iter().map(|HeadSeries { labels, chunks }| PartSeries { labels, chunks }));
-        reservation.grow(series[count_before..].iter().map(PartSeries::size_bytes).sum())?;
+        reservation.grow(part.append(slice))?;
         storage::take_turns();
     }
-    Ok((series, reservation))
+    Ok((part, reservation))
 }
 
 #[async_trait]
@@ -107,7 +106,7 @@ impl SeriesSelector for HeadsOfRequest {
         while let Some(part) = selects.try_next().await? {
             reservation.absorb(part.memory);
             forms.extend(part.form);
-            parts.push(part.series);
+            parts.push(part.selected);
         }
         // A series may be stored with an external label and without it, in different shards. Only the querier sees both.
         forms.dedup();
@@ -121,11 +120,9 @@ impl SeriesSelector for HeadsOfRequest {
         if let Some(form) = form {
             self.forms.add(request, form)?;
         }
-        let series = if may_have_former {
-            merge_series(parts, &self.external, &request.matchers, memory.work_pool()).await?
-        } else {
-            merge_attached(parts, &self.external, &request.matchers, memory.work_pool()).await?
-        };
+        let attached = if may_have_former { (*self.external).clone() } else { ExternalLabels::default() };
+        let unchecked = self.external.unchecked(&request.matchers);
+        let series = merge_heads(parts, attached, unchecked, memory.work_pool()).await?;
         Ok(SeriesSet { series, warnings: Vec::new(), memory: Some(Arc::new(reservation)), coarse: None })
     }
 }

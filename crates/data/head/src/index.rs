@@ -26,6 +26,8 @@ struct NameEntry {
     text: Box<str>,
     /// In no order.
     pairs: Vec<u32>,
+    /// The series of all its pairs. For a common name that is a bit for each, which the estimate for the pairs covers.
+    postings: Postings,
 }
 
 /// The inverted index of a head's labels.
@@ -109,7 +111,7 @@ impl HeadIndex {
         if let Some(id) = self.name_id(text) {
             return id;
         }
-        let name = NameEntry { text: text.into(), pairs: Vec::new() };
+        let name = NameEntry { text: text.into(), pairs: Vec::new(), postings: Postings::default() };
         let id = put(&mut self.names, &mut self.free_names, name);
         let names = &self.names;
         let hash_of = |id: &u32| xxh3_64(names[*id as usize].text.as_bytes());
@@ -137,10 +139,11 @@ impl HeadIndex {
         self.all.insert(slot);
         self.size_bytes += size_of_val(pairs);
         for id in pairs {
-            let postings = &mut self.pairs[*id as usize].postings;
+            let PairEntry { postings, name_id, .. } = &mut self.pairs[*id as usize];
             let before = postings.size_bytes();
             postings.insert(slot);
             self.size_bytes = self.size_bytes + postings.size_bytes() - before;
+            self.names[*name_id as usize].postings.insert(slot);
         }
     }
 
@@ -152,21 +155,22 @@ impl HeadIndex {
         pairs.dedup();
         let mut names = Vec::new();
         for id in pairs {
+            names.push(self.pairs[id as usize].name_id);
             let postings = &mut self.pairs[id as usize].postings;
             let before = postings.size_bytes();
             postings.remove_all(slots);
             self.size_bytes = self.size_bytes + postings.size_bytes() - before;
             if postings.is_empty() {
-                names.push(self.remove_pair(id));
+                self.remove_pair(id);
             }
         }
         names.sort_unstable();
         names.dedup();
-        names.into_iter().for_each(|id| self.tidy_name(id));
+        names.into_iter().for_each(|id| self.tidy_name(id, slots));
     }
 
-    /// Frees a pair without postings and returns its name, which still lists it.
-    fn remove_pair(&mut self, id: u32) -> u32 {
+    /// Frees a pair without postings. Its name still lists it.
+    fn remove_pair(&mut self, id: u32) {
         self.frees += 1;
         let pair = &mut self.pairs[id as usize];
         let bytes = std::mem::take(&mut pair.bytes);
@@ -176,19 +180,25 @@ impl HeadIndex {
         self.size_bytes -= bytes.len() + PAIR_BYTES + postings.size_bytes();
         self.text_bytes -= bytes.len();
         self.free_pairs.push(id);
-        self.pairs[id as usize].name_id
     }
 
-    /// Takes freed pairs out of a name's list, and the name out of the index when none is left.
-    fn tidy_name(&mut self, id: u32) {
+    /// Takes removed series and freed pairs out of a name's lists, and the name out of the index when none is left.
+    fn tidy_name(&mut self, id: u32, slots: &RoaringBitmap) {
         let name = &mut self.names[id as usize];
+        name.postings.remove_all(slots);
         name.pairs.retain(|pair| !self.pairs[*pair as usize].bytes.is_empty());
         if name.pairs.is_empty() {
+            name.postings = Postings::default();
             let text = std::mem::take(&mut name.text);
             let entry = self.name_ids.find_entry(xxh3_64(text.as_bytes()), |known| *known == id);
             entry.expect("every name is in the table").remove();
             self.free_names.push(id);
         }
+    }
+
+    /// Returns the slots of the series that have a label of this name.
+    pub(crate) fn postings_of_name(&self, id: u32) -> &Postings {
+        &self.names[id as usize].postings
     }
 
     /// Returns the slots of all series.

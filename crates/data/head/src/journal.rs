@@ -58,7 +58,7 @@ impl Head {
             for series_ref in step {
                 let Some(series) = state.slots.by_ref(*series_ref) else { continue };
                 let before = copies.len();
-                series.copy_wanted(false, range, &state.store.spool, &mut copies);
+                series.copy_chunks(range, &state.store.spool, &mut copies);
                 let pairs: Vec<&[u8]> =
                     series.pairs.iter().map(|pair| state.index.pair_bytes(*pair)).collect();
                 let deleted = state.tombstones.for_series(*series_ref).cloned();

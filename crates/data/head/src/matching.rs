@@ -133,6 +133,18 @@ fn scan(
         }
         return Ok(());
     };
+    // `image!=""` and `image=""` ask only whether a series has the label.
+    if matcher.value.is_empty() {
+        let index = &view.state().index;
+        let found = found.get_or_insert_with(|| index.all().clone());
+        let postings = index.postings_of_name(name);
+        if keeps {
+            postings.intersect(found)
+        } else {
+            postings.remove_from(found)
+        }
+        return view.pause();
+    }
     // Values added later belong to series added later; without this bound the scan might never end.
     let values = view.state().index.pairs_of_name(name).len();
     if let Some(found) = found.as_mut().filter(|found| found.len() < values as u64) {

@@ -1,7 +1,7 @@
 //! Returns the series of a selector slice by slice, so that their chunks are never all held at once.
 //!
 //! 1. [`Head::selection`] copies the labels of all series that match and sorts them: their order is known from here on.
-//! 2. [`HeadSelection::next_slice`] copies the chunks of the next series. A series that has been removed since had no
+//! 2. [`HeadSelection::next_samples`] copies the newest float or the chunks of the next series. A series that has been removed since had no
 //!    sample for this query.
 //!
 //! Both steps reserve from the query's memory as they copy. A slice stays reserved until the next one is taken, so a caller that
@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use chunk::EncodedChunk;
+use chunk::{EncodedChunk, SelectedSamples};
 use memory::{MemoryReservation, QueryMemory};
 use model::{LabelSet, Matcher, TimeRange, TimeRanges, TimestampMs};
 use parking_lot::RwLockReadGuard;
@@ -29,6 +29,9 @@ const SLICE_BYTES: usize = 1 << 20;
 
 /// After how many series a waiting writer is let in.
 pub(crate) const COPY_STEP_SERIES: usize = 64;
+
+/// How many series ahead labels are loaded into the processor's cache.
+const PREFETCHED_SERIES: usize = 16;
 
 /// A selected series.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,9 +57,16 @@ impl HeadSeries {
 /// A series of a slice.
 struct SliceSeries {
     rank: usize,
-    /// Where its chunks end among the copies.
-    end: usize,
-    deleted: Option<TimeRanges>,
+    samples: SliceSamples,
+}
+
+enum SliceSamples {
+    Float(TimestampMs, f64),
+    /// Its chunks end at `end` among the copies.
+    Chunks {
+        end: usize,
+        deleted: Option<TimeRanges>,
+    },
 }
 
 /// The series that a selector matched and that are still to be copied.
@@ -142,6 +152,25 @@ impl HeadSelection {
         Ok(selected)
     }
 
+    /// Returns whether the series are known to come strictly ascending by labels, although they have the caller's defaults.
+    pub fn is_ascending(&self) -> bool {
+        matches!(self.labels, SelectedLabels::Cached(_))
+    }
+
+    /// Like [`HeadSelection::next_samples`], for a caller that passes chunks on.
+    ///
+    /// # Errors
+    /// Fails like [`HeadSelection::next_samples`].
+    pub fn next_slice(&mut self, head: &Head) -> Result<Option<Vec<HeadSeries>>, HeadError> {
+        let Some(slice) = self.next_samples(head)? else { return Ok(None) };
+        Ok(Some(
+            slice
+                .into_iter()
+                .map(|(labels, samples)| HeadSeries { labels, chunks: samples.into_chunks() })
+                .collect(),
+        ))
+    }
+
     /// Returns the next series, in the order of their labels, maybe none of this slice; `None` at the end.
     ///
     /// Chunks without a millisecond in the range are left out, others are not clipped to it; what they hold before `from_ms`
@@ -150,7 +179,10 @@ impl HeadSelection {
     /// # Errors
     /// [`HeadError::Stale`] when samples from `from_ms` on have been dropped since; [`HeadError::DamagedChunk`];
     /// [`HeadError::Memory`].
-    pub fn next_slice(&mut self, head: &Head) -> Result<Option<Vec<HeadSeries>>, HeadError> {
+    pub fn next_samples(
+        &mut self,
+        head: &Head,
+    ) -> Result<Option<Vec<(LabelSet, SelectedSamples)>>, HeadError> {
         let ranks = self.next..self.labels.len().min(self.next + COPY_SLICE_SERIES);
         if ranks.is_empty() {
             return Ok(None);
@@ -176,12 +208,22 @@ impl HeadSelection {
         let mut chunks = copies.into_chunks().map(|chunk| chunk.visible_from(self.from_ms));
         let mut series = Vec::with_capacity(found.len());
         let mut before = 0;
-        for SliceSeries { rank, end, deleted } in found {
-            let chunks = chunks.by_ref().take(end - std::mem::replace(&mut before, end)).collect();
+        for SliceSeries { rank, samples } in found {
+            self.labels.prefetch(rank + PREFETCHED_SERIES);
             let labels = self.labels.labels(rank);
             slice_bytes += labels.as_bytes().len() + LABEL_SET_OVERHEAD_BYTES;
             self.slice_memory.grow_to(slice_bytes as u64)?;
-            series.extend(HeadSeries { labels, chunks }.without(deleted.as_ref())?);
+            match samples {
+                SliceSamples::Float(time_ms, value) => {
+                    series.push((labels, SelectedSamples::Float(time_ms, value)))
+                }
+                SliceSamples::Chunks { end, deleted } => {
+                    let mut own = Vec::with_capacity(end - before);
+                    own.extend(chunks.by_ref().take(end - std::mem::replace(&mut before, end)));
+                    let visible = HeadSeries { labels, chunks: own }.without(deleted.as_ref())?;
+                    series.extend(visible.map(|one| (one.labels, SelectedSamples::Chunks(one.chunks))));
+                }
+            }
         }
         Ok(Some(series))
     }
@@ -198,7 +240,6 @@ impl HeadSelection {
         let series_of = |rank| state.slots.by_ref(self.labels.series_ref(rank));
         for rank in ranks.clone() {
             state.slots.prefetch(self.labels.series_ref(rank));
-            self.labels.prefetch(rank);
         }
         if !self.newest_only {
             ranks.clone().filter_map(series_of).for_each(MemSeries::prefetch);
@@ -207,12 +248,18 @@ impl HeadSelection {
             let Some(series) = series_of(rank) else { continue };
             let before = copies.len();
             let deleted = state.tombstones.for_series(self.labels.series_ref(rank));
-            let newest_ms = series.newest_ms();
-            let is_seen = |ranges: &TimeRanges| newest_ms.is_some_and(|newest| !ranges.contains(newest));
-            let newest_only = self.newest_only && deleted.is_none_or(is_seen);
-            series.copy_wanted(newest_only, range, &state.store.spool, copies);
+            if self.newest_only
+                && let Some((time_ms, value)) = series.newest_float()
+                && range.contains(time_ms)
+                && deleted.is_none_or(|deleted| !deleted.contains(time_ms))
+            {
+                found.push(SliceSeries { rank, samples: SliceSamples::Float(time_ms, value) });
+                continue;
+            }
+            series.copy_chunks(range, &state.store.spool, copies);
             if copies.len() > before {
-                found.push(SliceSeries { rank, end: copies.len(), deleted: deleted.cloned() });
+                let samples = SliceSamples::Chunks { end: copies.len(), deleted: deleted.cloned() };
+                found.push(SliceSeries { rank, samples });
             }
         }
     }

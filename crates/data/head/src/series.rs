@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chunk::{EncodedChunk, OpenChunk, OpenRun};
+use chunk::{EncodedChunk, OpenRun};
 use model::{FloatHistogram, SampleValue, TimeRange, TimestampMs};
 
 use crate::chunk_log::{ChunkLog, ChunkStore};
@@ -235,27 +235,6 @@ impl MemSeries {
         self.sealed.prefetch();
         if let OpenRun::Floats(open) = &self.open {
             open.prefetch();
-        }
-    }
-
-    /// Copies the newest sample as a chunk of its own, if it is in the closed range and only the newest is
-    /// wanted; else the chunks that overlap the range.
-    pub(crate) fn copy_wanted(
-        &self,
-        newest_only: bool,
-        range: TimeRange,
-        spool: &ChunkSpool,
-        out: &mut ChunkCopies,
-    ) {
-        let newest = if newest_only { self.newest_float() } else { None };
-        match newest.filter(|(time_ms, _)| range.contains(*time_ms)) {
-            Some((time_ms, value)) => {
-                let mut newest = OpenChunk::new();
-                newest.append(time_ms, value);
-                newest.write_encoded(&mut out.buffer);
-                out.end_chunk(time_ms, time_ms, 1);
-            }
-            None => self.copy_chunks(range, spool, out),
         }
     }
 

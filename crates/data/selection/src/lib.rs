@@ -20,7 +20,7 @@ pub use boundaries::{SamplePart, seamed};
 pub use deletes::{DeleteSet, SeriesDelete};
 pub use external::ExternalLabels;
 pub use forms::FormReport;
-pub use merge::{PartSeries, merge_attached, merge_parts, merge_series};
+pub use merge::{PartSeries, SelectedPart, merge_heads, merge_parts, merge_series};
 pub use port::{SelectOnlyStorage, SeriesSelector};
 pub use replicas::{ReplicaDedup, SeriesKind, chain, ending_at, merge_replicas};
 pub use resolution::{

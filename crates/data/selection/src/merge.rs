@@ -1,13 +1,11 @@
 //! Merges the series of many answers into those of one selector.
 
-use std::sync::Arc;
-
-use chunk::EncodedChunk;
+use chunk::{EncodedChunk, SelectedSamples};
 use model::{ErrorKind, LabelSet, Matcher};
 use storage::{QuerySeries, StorageError, WorkPool};
 
 use crate::external::ExternalLabels;
-use crate::source::ChunkSource;
+use crate::source::{ChunkSource, to_query_series};
 
 /// Answers with more series than this are merged off the async threads.
 const INLINE_SERIES_MAX: usize = 1000;
@@ -33,6 +31,38 @@ impl PartSeries {
     }
 }
 
+/// The series of one head or response.
+#[derive(Debug, Default)]
+pub struct SelectedPart {
+    /// The labels and samples of each.
+    pub series: Vec<(LabelSet, SelectedSamples)>,
+    /// Whether they are known to be strictly ascending by labels. Checking that would read all labels once more.
+    pub is_ascending: bool,
+}
+
+impl SelectedPart {
+    /// Adds series, and returns their memory once they are selected.
+    pub fn append(&mut self, mut series: Vec<(LabelSet, SelectedSamples)>) -> u64 {
+        let sizes = series.iter().map(|(labels, samples)| labels.as_bytes().len() + samples.size_bytes());
+        let bytes = sizes.sum::<usize>() + series.len() * PartSeries::OVERHEAD_BYTES;
+        self.series.append(&mut series);
+        bytes as u64
+    }
+
+    /// Attaches the external labels, which may change the order.
+    fn attach(&mut self, external: &ExternalLabels) {
+        self.series.iter_mut().for_each(|(labels, _)| *labels = external.attach(labels));
+        self.is_ascending = false;
+    }
+}
+
+impl From<Vec<PartSeries>> for SelectedPart {
+    fn from(series: Vec<PartSeries>) -> Self {
+        let series = series.into_iter().map(|one| (one.labels, SelectedSamples::Chunks(one.chunks)));
+        Self { series: series.collect(), is_ascending: false }
+    }
+}
+
 /// Merges responses, each sorted by labels, into the series of one selector: sorted, each label set once, external
 /// labels attached, and only those that the selector matches. Chunks of one series keep the order of the responses.
 ///
@@ -44,20 +74,22 @@ pub async fn merge_series(
     matchers: &[Matcher],
     pool: WorkPool,
 ) -> Result<Vec<QuerySeries>, StorageError> {
-    merge(parts, external.clone(), external.unchecked(matchers), pool, readable).await
+    let parts = parts.into_iter().map(SelectedPart::from).collect();
+    merge(parts, external.clone(), external.unchecked(matchers), pool, to_query_series).await
 }
 
-/// Like [`merge_series`], for answers whose series have their external labels already.
+/// Like [`merge_series`], for the heads of this process. Only the labels of `attached` are still to be attached, and only the
+/// matchers in `unchecked` to be checked.
 ///
 /// # Errors
 /// Fails like [`merge_series`].
-pub async fn merge_attached(
-    parts: Vec<Vec<PartSeries>>,
-    external: &ExternalLabels,
-    matchers: &[Matcher],
+pub async fn merge_heads(
+    parts: Vec<SelectedPart>,
+    attached: ExternalLabels,
+    unchecked: Vec<Matcher>,
     pool: WorkPool,
 ) -> Result<Vec<QuerySeries>, StorageError> {
-    merge(parts, ExternalLabels::default(), external.unchecked(matchers), pool, readable).await
+    merge(parts, attached, unchecked, pool, to_query_series).await
 }
 
 /// Like [`merge_series`], for callers that pass encoded series on.
@@ -70,18 +102,25 @@ pub async fn merge_parts(
     matchers: &[Matcher],
     pool: WorkPool,
 ) -> Result<Vec<PartSeries>, StorageError> {
-    merge(parts, external.clone(), external.unchecked(matchers), pool, |parts| parts).await
+    let parts = parts.into_iter().map(SelectedPart::from).collect();
+    let finish = |labels, samples: SelectedSamples| PartSeries { labels, chunks: samples.into_chunks() };
+    merge(parts, external.clone(), external.unchecked(matchers), pool, finish).await
 }
 
 async fn merge<T: Send + 'static>(
-    parts: Vec<Vec<PartSeries>>,
+    parts: Vec<SelectedPart>,
     attached: ExternalLabels,
     unchecked: Vec<Matcher>,
     pool: WorkPool,
-    finish: fn(Vec<PartSeries>) -> Vec<T>,
+    finish: fn(LabelSet, SelectedSamples) -> T,
 ) -> Result<Vec<T>, StorageError> {
-    let is_small = parts.iter().map(Vec::len).sum::<usize>() <= INLINE_SERIES_MAX;
-    let merge = move || finish(merged(parts, &attached, &unchecked));
+    let is_small = parts.iter().map(|part| part.series.len()).sum::<usize>() <= INLINE_SERIES_MAX;
+    let merge = move || {
+        merged(parts, &attached, &unchecked)
+            .into_iter()
+            .map(|(labels, samples)| finish(labels, samples))
+            .collect()
+    };
     if is_small {
         return Ok(merge());
     }
@@ -90,34 +129,32 @@ async fn merge<T: Send + 'static>(
     })
 }
 
-fn readable(series: Vec<PartSeries>) -> Vec<QuerySeries> {
-    let readable = |PartSeries { labels, chunks }| QuerySeries {
-        labels: labels.clone(),
-        samples: Arc::new(ChunkSource { labels, chunks }),
-    };
-    series.into_iter().map(readable).collect()
-}
-
-fn merged(parts: Vec<Vec<PartSeries>>, attached: &ExternalLabels, unchecked: &[Matcher]) -> Vec<PartSeries> {
-    let mut parts = parts.into_iter();
-    let mut all = parts.next().unwrap_or_default();
-    all.reserve_exact(parts.as_slice().iter().map(Vec::len).sum());
-    parts.for_each(|part| all.extend(part));
+fn merged(
+    mut parts: Vec<SelectedPart>,
+    attached: &ExternalLabels,
+    unchecked: &[Matcher],
+) -> Vec<(LabelSet, SelectedSamples)> {
+    parts.retain(|part| !part.series.is_empty());
     if !attached.is_empty() {
-        all.iter_mut().for_each(|series| series.labels = attached.attach(&series.labels));
+        parts.iter_mut().for_each(|part| part.attach(attached));
     }
+    let is_ascending = matches!(parts.as_slice(), [part] if part.is_ascending);
+    let mut parts = parts.into_iter();
+    let mut all = parts.next().unwrap_or_default().series;
+    all.reserve_exact(parts.as_slice().iter().map(|part| part.series.len()).sum());
+    parts.for_each(|part| all.extend(part.series));
     if !unchecked.is_empty() {
-        all.retain(|series| ExternalLabels::accepts(unchecked, &series.labels));
+        all.retain(|(labels, _)| ExternalLabels::accepts(unchecked, labels));
     }
-    if all.is_sorted_by(|a, b| a.labels < b.labels) {
+    if is_ascending || all.is_sorted_by(|a, b| a.0 < b.0) {
         return all;
     }
     // Each response is a sorted run, which the standard sort exploits.
-    all.sort_by(|a, b| a.labels.cmp(&b.labels));
-    all.dedup_by(|next, last| {
-        let is_same = next.labels == last.labels;
+    all.sort_by(|a, b| a.0.cmp(&b.0));
+    all.dedup_by(|(labels, samples), (last_labels, last_samples)| {
+        let is_same = labels == last_labels;
         if is_same {
-            last.chunks.append(&mut next.chunks);
+            last_samples.append(samples);
         }
         is_same
     });
@@ -139,9 +176,11 @@ mod tests {
         }
     }
 
-    fn displayed(series: &[PartSeries]) -> Vec<(String, Vec<i64>)> {
-        let read = |series: &PartSeries| {
-            let series = readable(vec![series.clone()]).remove(0);
+    type Series = (LabelSet, SelectedSamples);
+
+    fn displayed(series: &[Series]) -> Vec<(String, Vec<i64>)> {
+        let read = |(labels, samples): &Series| {
+            let series = to_query_series(labels.clone(), samples.clone());
             let mut samples = Samples::default();
             series.samples.read(TimeRange::ALL, &mut samples).unwrap();
             (series.labels.to_string(), samples.timestamps.iter().map(|time| time.0).collect())
@@ -153,9 +192,23 @@ mod tests {
     fn a_series_of_head_and_block_is_one() {
         let block = vec![part(&[("a", "1")], &[1, 2]), part(&[("a", "2")], &[1])];
         let head = vec![part(&[("a", "1")], &[3]), part(&[("a", "1"), ("b", "1")], &[3])];
-        let series = merged(vec![block, head], &ExternalLabels::default(), &[]);
+        let series = merged(vec![block.into(), head.into()], &ExternalLabels::default(), &[]);
         let expected =
             [(r#"{a="1"}"#, vec![1, 2, 3]), (r#"{a="1", b="1"}"#, vec![3]), (r#"{a="2"}"#, vec![1])];
+        assert_eq!(displayed(&series), expected.map(|(labels, times)| (labels.to_owned(), times)));
+    }
+
+    #[test]
+    fn the_newest_floats_of_two_heads_are_one_series() {
+        let head = |series: [(&str, i64); 2]| {
+            let series = series.map(|(a, ms)| {
+                (LabelSet::from_pairs([("a", a)]), SelectedSamples::Float(TimestampMs(ms), 1.0))
+            });
+            SelectedPart { series: series.into(), is_ascending: true }
+        };
+        let heads = vec![head([("2", 9), ("3", 9)]), head([("1", 5), ("2", 5)])];
+        let expected = [(r#"{a="1"}"#, vec![5]), (r#"{a="2"}"#, vec![5, 9]), (r#"{a="3"}"#, vec![9])];
+        let series = merged(heads, &ExternalLabels::default(), &[]);
         assert_eq!(displayed(&series), expected.map(|(labels, times)| (labels.to_owned(), times)));
     }
 
@@ -167,10 +220,11 @@ mod tests {
             part(&[("a", "1"), ("b", "1")], &[1]),
             part(&[("a", "1"), ("c", "own")], &[1]),
         ];
-        let series = merged(vec![response.clone()], &external, &[]);
-        let labels: Vec<_> = series.iter().map(|series| series.labels.to_string()).collect();
+        let series = merged(vec![response.clone().into()], &external, &[]);
+        let labels: Vec<_> = series.iter().map(|(labels, _)| labels.to_string()).collect();
         assert_eq!(labels, [r#"{a="1", b="1", c="x"}"#, r#"{a="1", c="own"}"#, r#"{a="1", c="x"}"#]);
-        let series = merged(vec![response], &external, &external.unchecked(&[Matcher::equal("c", "own")]));
+        let series =
+            merged(vec![response.into()], &external, &external.unchecked(&[Matcher::equal("c", "own")]));
         assert_eq!(displayed(&series), [(r#"{a="1", c="own"}"#.to_owned(), vec![1])]);
     }
 }

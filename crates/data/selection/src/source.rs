@@ -1,8 +1,37 @@
-//! A series' samples as received: encoded chunks, decoded when they are evaluated.
+//! A series' samples as received: one float, or chunks that are decoded when they are evaluated.
 
-use chunk::EncodedChunk;
-use model::{ErrorKind, LabelSet, TimeRange};
-use storage::{SampleSource, Samples, StorageError};
+use std::sync::Arc;
+
+use chunk::{EncodedChunk, SelectedSamples};
+use model::{ErrorKind, LabelSet, TimeRange, TimestampMs};
+use storage::{QuerySeries, SampleSource, Samples, StorageError};
+
+/// Returns a series as the engine reads it.
+pub(crate) fn to_query_series(labels: LabelSet, samples: SelectedSamples) -> QuerySeries {
+    let samples: Arc<dyn SampleSource> = match samples {
+        SelectedSamples::Float(time_ms, value) => Arc::new(FloatSource { time_ms, value }),
+        SelectedSamples::Chunks(chunks) => Arc::new(ChunkSource { labels: labels.clone(), chunks }),
+    };
+    QuerySeries { labels, samples }
+}
+
+struct FloatSource {
+    time_ms: TimestampMs,
+    value: f64,
+}
+
+impl SampleSource for FloatSource {
+    fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
+        if range.contains(self.time_ms) {
+            out.push(self.time_ms, self.value);
+        }
+        Ok(())
+    }
+
+    fn sample_count_max(&self) -> usize {
+        1
+    }
+}
 
 /// All chunks of one series, from blocks and from its head.
 pub(crate) struct ChunkSource {
@@ -48,8 +77,6 @@ impl SampleSource for ChunkSource {
 
 #[cfg(test)]
 mod tests {
-    use model::TimestampMs;
-
     use super::*;
 
     #[test]

@@ -1,6 +1,6 @@
 //! Selections through the cache equal those without it, whatever happens to the head in between.
 
-use super::support::{KnownRefs, TIME_MAX, config, op, perform};
+use super::support::{KnownRefs, TIME_MAX, code_of, config, op, perform};
 use batch::{AppendBatch, BatchBuilder};
 use memory::{MemoryError, MemoryPool, QueryMemory};
 use model::{LabelSet, MatchOp, Matcher, TimeRange, TimestampMs};
@@ -30,6 +30,15 @@ fn uncached(head: &Head, matchers: &[Matcher], defaults: &LabelSet) -> Vec<HeadS
     series.iter_mut().for_each(|series| series.labels = series.labels.with_defaults(defaults));
     series.sort_by(|a, b| a.labels.cmp(&b.labels));
     series
+}
+
+fn last_samples(series: Vec<HeadSeries>, range: TimeRange) -> Vec<(LabelSet, TimestampMs, f64)> {
+    let last = series.into_iter().filter_map(|HeadSeries { labels, chunks }| {
+        let mut samples = model::Samples::default();
+        chunk::read_merged(&chunks, range.start, range.end, &mut samples).expect("they are whole");
+        Some((labels, *samples.timestamps.last()?, code_of(&samples, samples.len() - 1)))
+    });
+    last.collect()
 }
 
 fn head_of(series: impl IntoIterator<Item = LabelSet>) -> Head {
@@ -71,6 +80,27 @@ proptest! {
                 for defaults in &all_defaults {
                     prop_assert_eq!(cached(&cache, head, matchers, defaults), uncached(head, matchers, defaults));
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn the_newest_sample_is_the_last_of_all(ops in prop::collection::vec((op(), 0..TIME_MAX, 0..2 * TIME_MAX), 0..30)) {
+        let cache = SelectionCache::new(CACHE_BYTES);
+        let head = Head::new(config(500));
+        let mut known = KnownRefs::new();
+        let memory = QueryMemory::unlimited();
+        for (op, start_ms, length_ms) in ops {
+            perform(&head, &op, &mut known);
+            let range = TimeRange::from_ms(start_ms, start_ms + length_ms);
+            let from_ms = head.dropped_until_ms();
+            // Slots are used again, so the index must forget that one has had the label.
+            for (op, same_op) in [(MatchOp::NotEqual, MatchOp::Regex), (MatchOp::Equal, MatchOp::NotRegex)] {
+                let matchers = [Matcher::new(op, "parity", "").unwrap()];
+                let newest = cache.selection(&head, &matchers, &LabelSet::empty(), range, from_ms, &memory).unwrap();
+                let newest = newest.newest_only().all(&head, usize::MAX).unwrap();
+                let all = head.select(&[Matcher::new(same_op, "parity", "e.+").unwrap()], range, from_ms, usize::MAX);
+                prop_assert_eq!(last_samples(newest, range), last_samples(all.unwrap(), range));
             }
         }
     }
