@@ -43,7 +43,8 @@ const QUERIES: [&str; 15] = [
 ];
 
 /// As they are written in a URL.
-const WINDOWS: [&str; 5] = [
+const WINDOWS: [&str; 6] = [
+    "sum_over_time(count(m)[5h:5m])",
     "increase(m[5h])",
     "count_over_time(m[4h])",
     "max(max_over_time(m[8h]))/sum(m)",

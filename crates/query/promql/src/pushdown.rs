@@ -276,7 +276,16 @@ impl QueryPushdown<'_> {
         let _turn = if is_long { Some(budget.turn.lock().await) } else { None };
         let summarized = &SummarizedSets::default();
         let data = partition.raw.as_ref();
-        let reader = PlanReader { engine, data, expr, summarized, cluster, choice: None, depth: 0 };
+        let reader = PlanReader {
+            engine,
+            data,
+            expr,
+            summarized,
+            cluster,
+            choice: None,
+            depth: 0,
+            cached_query: None,
+        };
         serve::evaluate_tasks(reader, plan, tasks, budget).await
     }
 }

@@ -42,6 +42,8 @@ pub(crate) struct PlanReader<'a> {
     pub(crate) choice: Option<&'a PushdownChoice<'a>>,
     /// Within how many slices it reads.
     pub(crate) depth: usize,
+    /// The text of the query, if the steps of its subqueries may be cached under it.
+    pub(crate) cached_query: Option<&'a str>,
 }
 
 impl<'a> PlanReader<'a> {
@@ -117,7 +119,7 @@ impl<'a> PlanReader<'a> {
 
         let mut subqueries = Vec::with_capacity(subquery_ids.len());
         for (node, sliced) in long.found {
-            let (folded, mut slice_totals) = self.evaluate_slices(plan, sliced, budget).await?;
+            let (folded, mut slice_totals) = Box::pin(self.evaluate_subquery(plan, sliced, budget)).await?;
             // The evaluator knows whether that matters at this node.
             let is_unmergeable = std::mem::take(&mut slice_totals.is_unmergeable);
             subqueries.push(FoldedSubquery { node, folded, is_unmergeable });

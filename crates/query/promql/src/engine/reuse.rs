@@ -17,6 +17,7 @@
 mod notices;
 mod results;
 mod steps;
+mod subquery;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +85,7 @@ impl ReusableQuery<'_> {
                 return self.evaluate(None).await;
             }
             Some(CacheEntry::Result(known)) => Some(known),
-            Some(CacheEntry::Cheap { .. }) | None => None,
+            Some(CacheEntry::Cheap { .. } | CacheEntry::Subquery(_)) | None => None,
         };
         let since = known.as_ref().map_or_else(DataMark::default, |known| known.mark.clone());
         let Some(changes) = data.changes(&since, &plan.selects).await else {
@@ -137,7 +138,7 @@ impl ReusableQuery<'_> {
         }
         let there = ((known.last_ms - grid.start_ms) / grid.step_ms) as usize + 1;
         let steps = there.min(grid.steps);
-        let steps = steps::before(expr, plan, &engine.config, until_ms, steps)?;
+        let steps = steps::before(expr, expr.root(), plan, &engine.config, until_ms, steps)?;
         // Only an evaluation shows whether the same warnings apply to other steps, and yields an explanation.
         let has_moved = known.asked_from_ms != grid.start_ms || known.last_ms != grid.end_ms();
         let evaluates_some = options.explain || (has_moved && known.notices.lack_steps());

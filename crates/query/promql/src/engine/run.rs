@@ -116,13 +116,18 @@ struct Evaluation {
 }
 
 impl QueryRun<'_> {
+    fn may_use_caches(&self) -> bool {
+        let options = self.query.options;
+        // A caller that sets the pushdown option, or counts the samples of steps, wants a real evaluation.
+        options.use_cache && options.pushdown.is_none() && !options.count_steps
+    }
+
     /// Evaluates the query with the cached summaries of its long windows, and without them if they make it too large.
     async fn compute_result(&self) -> Result<QueryResult, QueryError> {
-        let PlannedQuery { engine, data, expr, plan, options, .. } = &self.query;
+        let PlannedQuery { engine, data, expr, plan, .. } = &self.query;
         let data = data.as_ref();
         data.check_selects(&plan.selects)?;
-        // A caller that sets the pushdown option, or counts the samples of steps, wants a real evaluation.
-        let summarized = if options.use_cache && options.pushdown.is_none() && !options.count_steps {
+        let summarized = if self.may_use_caches() {
             SummarizedSets::select(engine, data, expr, plan, &self.budget).await?
         } else {
             SummarizedSets::default()
@@ -145,7 +150,9 @@ impl QueryRun<'_> {
         let PlannedQuery { engine, data, expr, plan, options, .. } = &self.query;
         let data = data.as_ref();
         let cluster = &ClusterLabels::new();
-        let reader = PlanReader { engine, data, expr, summarized, cluster, choice: None, depth: 0 };
+        let cached_query = self.may_use_caches().then_some(self.query.text);
+        let reader =
+            PlanReader { engine, data, expr, summarized, cluster, choice: None, depth: 0, cached_query };
         let may_push_down = options.pushdown.unwrap_or(engine.config.pushdown) && !plan.selects.is_empty();
         let partitions = if may_push_down { data.partitions_of(&plan.selects) } else { Vec::new() };
         // Pushdown is off, or the storage has no other process to evaluate in, as within an ingester.

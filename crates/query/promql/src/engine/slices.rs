@@ -13,7 +13,7 @@ pub(super) mod series;
 pub(super) mod steps;
 pub(super) mod windows;
 
-use model::{ErrorKind, TimeRange};
+use model::{ErrorKind, TimeRange, TimestampMs};
 use storage::MemoryError;
 
 use super::{EngineConfig, on_workers};
@@ -47,6 +47,7 @@ impl EngineConfig {
 }
 
 /// Cuts a range into slices.
+#[derive(Clone)]
 pub(super) struct Slicer {
     /// What is still to be read, closed; `None` at the end.
     rest: Option<TimeRange>,
@@ -82,6 +83,11 @@ impl Slicer {
             length_ms_max,
             ..self
         }
+    }
+
+    /// Leaves out the times before one within the range.
+    pub(super) fn skip_to(&mut self, start: TimestampMs) {
+        self.rest = self.rest.map(|rest| TimeRange { start, ..rest });
     }
 
     /// Returns the slice to read now, closed. It includes a short rest.
@@ -137,7 +143,7 @@ pub(crate) fn is_too_large(error: &QueryError) -> bool {
 }
 
 /// Lends folded series to work on other threads. They come back even if it fails.
-async fn fold_on_workers<T: Send + 'static>(
+pub(super) async fn fold_on_workers<T: Send + 'static>(
     workers: EvalWorkers,
     folded: &mut FoldedSeries,
     budget: &QueryBudget,

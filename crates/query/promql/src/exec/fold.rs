@@ -84,6 +84,31 @@ impl FoldedSeries {
         })
     }
 
+    /// Appends the samples within a range of series that were collected without folding.
+    pub(crate) fn append_collected(
+        &mut self,
+        series: &BTreeMap<LabelSet, Samples>,
+        range: TimeRange,
+        budget: &QueryBudget,
+        workers: EvalWorkers,
+    ) -> Result<(), QueryError> {
+        let (labels, samples): (Vec<_>, Vec<_>) = series.iter().unzip();
+        self.append(&labels, &Meter::new(self.node, budget, workers), &|index, out| {
+            let times = &samples[index].timestamps;
+            let first = times.partition_point(|time_ms| *time_ms < range.start);
+            out.extend_from(
+                samples[index],
+                first..times.partition_point(|time_ms| *time_ms <= range.end).max(first),
+            );
+            Ok(())
+        })
+    }
+
+    /// Returns about what so many series and samples take without folding, besides their labels.
+    pub(crate) fn estimate_bytes(series: u64, samples: u64) -> u64 {
+        series * SERIES_BYTES as u64 + samples * SAMPLE_BYTES as u64
+    }
+
     /// Appends a slice of some series. `read` fills an empty buffer with the samples of one, which are newer than all so far.
     pub(super) fn append(
         &mut self,

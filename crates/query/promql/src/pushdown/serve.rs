@@ -219,8 +219,16 @@ impl PlannedFragment {
             choice = Some(PushdownChoice { partitions, nodes, whole, fragment });
         }
         let cluster = &fragment.cluster;
-        let reader =
-            PlanReader { engine, data, expr, summarized, cluster, choice: choice.as_ref(), depth: 0 };
+        let reader = PlanReader {
+            engine,
+            data,
+            expr,
+            summarized,
+            cluster,
+            choice: choice.as_ref(),
+            depth: 0,
+            cached_query: None,
+        };
         evaluate_tasks(reader, plan, &fragment.tasks, budget).await
     }
 

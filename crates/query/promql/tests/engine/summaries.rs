@@ -203,6 +203,24 @@ async fn what_a_partial_response_lacks_is_not_lacking_later() {
     assert_eq!(engine.summary_stats().hits, 1);
 }
 
+#[tokio::test]
+async fn a_repeated_subquery_evaluates_only_new_and_changed_steps() {
+    let mut data = TrackedData::counters();
+    let engine = Engine::new(EngineConfig { result_cache_bytes_max: 1 << 20, ..EngineConfig::default() });
+    let query = "avg_over_time(sum(m_total)[2d:5m])";
+    let at = |minutes: i64| 96 * HOUR_MS + minutes * MINUTE_MS;
+    for minutes in [0, 1] {
+        assert!(samples_read(&engine, &data, query, at(minutes)).await > 28_000);
+    }
+    assert!(samples_read(&engine, &data, query, at(17)).await < 300);
+    data.append(99, at(-60), SampleValue::Float(1e9));
+    assert!((600..1000).contains(&samples_read(&engine, &data, query, at(18)).await));
+    for (minutes, is_partial) in [(30, true), (31, false), (32, false), (-20, false)] {
+        data.is_partial = is_partial;
+        samples_read(&engine, &data, query, at(minutes)).await;
+    }
+}
+
 /// A sample that mostly is the one before it plus a little.
 fn next_value() -> impl Strategy<Value = Result<f64, SampleValue>> {
     let special =
@@ -233,7 +251,7 @@ proptest! {
     #[test]
     fn results_are_those_of_all_samples(
         function in prop::sample::select(&FUNCTIONS[..]),
-        window in prop::sample::select(&["[4h]", "[9h]", "[5h] offset 50m"][..]),
+        window in prop::sample::select(&["[4h]", "[9h]", "[5h] offset 50m", "[6h:7m]", "[5h:2m] offset 9m"][..]),
         values in prop::collection::vec(next_value(), 600),
         rounds in prop::collection::vec((-20..45i64, prop::option::weighted(0.15, 0..600i64), 1..4i64), 40),
         slice_ms in HOUR_MS..6 * HOUR_MS,
@@ -250,7 +268,7 @@ proptest! {
             });
             data.append(at / 200, (at / 200) as i64 * 5 * HOUR_MS + (at % 200) as i64 * 3 * MINUTE_MS, value);
         }
-        let config = EngineConfig { slice_ms: Some(slice_ms), ..engine(cache_bytes).config().clone() };
+        let config = EngineConfig { slice_ms: Some(slice_ms), result_cache_bytes_max: if window.contains(':') { cache_bytes } else { 0 }, ..engine(cache_bytes).config().clone() };
         let mut engine = Engine::new(config.clone());
         let query = format!("{function}(m_total{window})");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");

@@ -8,8 +8,10 @@ use parking_lot::Mutex;
 use storage::{DataMark, MemoryCache};
 
 use super::notices::StepNotices;
+use super::subquery::SubquerySteps;
+use crate::ast::NodeId;
 use crate::engine::SourceResolution;
-use crate::plan::QueryPlan;
+use crate::plan::{QueryPlan, StepGrid};
 use crate::value::MatrixSeries;
 
 /// One result takes at most one in this many bytes of the budget.
@@ -31,20 +33,39 @@ pub(super) struct ResultKey {
     implied_labels: model::LabelSet,
     /// About how many steps there are, in eighths of a doubling: a query of an hour does not cut the results of a day short.
     length: u32,
+    /// For the steps of a subquery: its expression, and the step of the whole query, to which that may refer.
+    subquery: Option<(NodeId, i64)>,
 }
 
 impl ResultKey {
     pub(super) fn new(query: &str, plan: &QueryPlan, config: &crate::EngineConfig) -> Self {
+        Self::for_grid(query, plan.query, plan, config)
+    }
+
+    pub(super) fn for_subquery(
+        query: &str,
+        node: NodeId,
+        plan: &QueryPlan,
+        config: &crate::EngineConfig,
+    ) -> Self {
+        Self {
+            subquery: Some((node, plan.query.step_ms)),
+            ..Self::for_grid(query, plan[node].grid, plan, config)
+        }
+    }
+
+    fn for_grid(query: &str, grid: StepGrid, plan: &QueryPlan, config: &crate::EngineConfig) -> Self {
         Self {
             query: query.into(),
             scope: plan.scope.clone(),
-            step_ms: plan.query.step_ms,
-            phase_ms: plan.query.start_ms.phase_ms(plan.query.step_ms),
+            step_ms: grid.step_ms,
+            phase_ms: grid.start_ms.phase_ms(grid.step_ms),
             lookback_ms: plan.lookback_ms,
             resolution: plan.resolution,
             use_start_timestamps: config.use_start_timestamps,
             implied_labels: config.implied_labels.clone(),
-            length: ((plan.query.steps as f64).log2() * 8.0) as u32,
+            length: ((grid.steps as f64).log2() * 8.0) as u32,
+            subquery: None,
         }
     }
 }
@@ -57,6 +78,8 @@ pub(super) enum CacheEntry {
         samples: u64,
     },
     Result(Arc<CachedResult>),
+    /// `None` after the first run, which has only shown that the steps would fit.
+    Subquery(Option<Arc<SubquerySteps>>),
 }
 
 /// The results at all steps from the first to the last one.
@@ -122,7 +145,8 @@ impl ResultCache {
     /// Keeps an entry in place of an earlier one, unless it is too large.
     pub(super) fn put(&self, key: &ResultKey, entry: CacheEntry) {
         let series_bytes = match &entry {
-            CacheEntry::Cheap { .. } => 0,
+            CacheEntry::Cheap { .. } | CacheEntry::Subquery(None) => 0,
+            CacheEntry::Subquery(Some(steps)) => steps.bytes,
             CacheEntry::Result(result) => size_bytes(&result.series) + result.notices.size_bytes(),
         };
         let bytes = ENTRY_BYTES + key.query.len() as u64 + series_bytes;
@@ -211,6 +235,7 @@ mod tests {
             use_start_timestamps: false,
             implied_labels: model::LabelSet::default(),
             length: 0,
+            subquery: None,
         };
         let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
         names.iter().for_each(|name| cache.put(&key(name), entry(100)));

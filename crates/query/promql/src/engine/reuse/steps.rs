@@ -2,7 +2,7 @@
 
 use model::TimestampMs;
 
-use crate::ast::{AtModifier, DurationOp, DurationSpec, Expr, NodeKind};
+use crate::ast::{AtModifier, DurationOp, DurationSpec, Expr, NodeId, NodeKind};
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
 use crate::function::FunctionKind;
@@ -37,16 +37,17 @@ pub(super) fn are_separable(expr: &Expr) -> bool {
     expr.nodes.len() <= NODES_MAX && expr.nodes().all(|(_, node)| is_separable(&node.kind))
 }
 
-/// Returns how many of the first `steps` steps need samples before a time (exclusive, ms) only.
+/// Returns how many of the first `steps` steps of a node need samples before a time (exclusive, ms) only.
 pub(super) fn before(
     expr: &Expr,
+    node: NodeId,
     plan: &QueryPlan,
     config: &EngineConfig,
     until_ms: TimestampMs,
     steps: usize,
 ) -> Result<usize, QueryError> {
     let needed_at = |first| {
-        let task = NodeTask { node: expr.root(), first, steps: 1, form: ResultForm::Merged };
+        let task = NodeTask { node, first, steps: 1, form: ResultForm::Merged };
         plan.part(expr, &[task], config).map(|part| needed(&part))
     };
     // The time range that a step needs never moves backwards from step to step.
@@ -101,7 +102,7 @@ mod tests {
                 &config,
             )
             .expect(query);
-            let found = before(&expr, &plan, &config, until_ms, 20).expect(query);
+            let found = before(&expr, expr.root(), &plan, &config, until_ms, 20).expect(query);
             assert_eq!(found, expected, "{query} {until_ms}");
         };
         check("a", TimestampMs(1_050_000), 5);

@@ -26,10 +26,11 @@ const DEPTH_MAX: usize = 3;
 const REMOTE_SAMPLE_BYTES: u64 = 4;
 
 /// An expression that is evaluated in slices.
+#[derive(Clone)]
 pub(crate) struct SlicedSteps {
-    node: NodeId,
+    pub(in crate::engine) node: NodeId,
     pub(in crate::engine) slicer: Slicer,
-    folding: Option<Folding>,
+    pub(in crate::engine) folding: Option<Folding>,
     rows_use: RowsUse,
 }
 
@@ -128,12 +129,23 @@ impl PlanReader<'_> {
     pub(crate) async fn evaluate_slices(
         &self,
         plan: &QueryPlan,
-        SlicedSteps { node, mut slicer, folding, rows_use }: SlicedSteps,
+        sliced: SlicedSteps,
         budget: &QueryBudget,
     ) -> Result<(FoldedSeries, PlanTotals), QueryError> {
-        let inner = PlanReader { depth: self.depth + 1, ..*self };
+        let folded = FoldedSeries::new(sliced.node, sliced.folding, budget);
+        self.append_slices(plan, sliced, folded, budget).await
+    }
+
+    /// Evaluates the slices of an expression that come after those in `folded`.
+    pub(in crate::engine) async fn append_slices(
+        &self,
+        plan: &QueryPlan,
+        SlicedSteps { node, mut slicer, rows_use, .. }: SlicedSteps,
+        mut folded: FoldedSeries,
+        budget: &QueryBudget,
+    ) -> Result<(FoldedSeries, PlanTotals), QueryError> {
+        let inner = PlanReader { depth: self.depth + 1, cached_query: None, ..*self };
         let grid = plan[node].grid;
-        let mut folded = FoldedSeries::new(node, folding, budget);
         let mut totals = PlanTotals::new(self.expr);
         while let Some(range) = slicer.current() {
             let first = grid.steps_while(|time_ms| time_ms < range.start);
