@@ -23,7 +23,7 @@ use super::operands::NodeResult;
 use super::partial::PartialTable;
 use super::quantile;
 use super::step_values::StepValues;
-use super::vector::{NAME_LABELS, SeriesMeta, VectorRow, VectorRows};
+use super::vector::{NAME_LABELS, RowIndexes, SeriesMeta, VectorRow, VectorRows};
 use crate::ast::{AggregateExpr, AggregateOp, PositionRange};
 use crate::error::QueryError;
 
@@ -61,7 +61,7 @@ impl AggregateOutput {
 pub(super) struct RowGroups {
     pub(super) series: Vec<SeriesMeta>,
     /// The rows of each group, in order.
-    pub(super) rows: Vec<Vec<u32>>,
+    pub(super) rows: Vec<RowIndexes>,
 }
 
 impl RowGroups {
@@ -78,11 +78,11 @@ impl RowGroups {
     /// Groups rows by the labels whose names are kept.
     pub(super) fn new(vector: &VectorRows, filter: &NameFilter<'_>) -> Self {
         let mut ids = LabelIds::default();
-        let mut rows: Vec<Vec<u32>> = Vec::new();
+        let mut rows: Vec<RowIndexes> = Vec::new();
         let mut drop_name = Vec::new();
-        for (row, series) in vector.series.iter().enumerate() {
+        for (row, series) in vector.read_series().enumerate() {
             let id = ids.project(&series.labels, filter) as usize;
-            rows.resize_with(ids.len(), Vec::new);
+            rows.resize_with(ids.len(), RowIndexes::new);
             drop_name.resize(ids.len(), false);
             rows[id].push(row as u32);
             drop_name[id] |= series.drop_name;

@@ -138,7 +138,10 @@ impl QueryBudget {
     }
 
     fn within_samples(&self, held: u64) -> Result<(), QueryError> {
-        self.run.held_peak.fetch_max(held, Ordering::Relaxed);
+        // This runs for each series, and the peak seldom moves.
+        if held > self.samples_peak() {
+            self.run.held_peak.fetch_max(held, Ordering::Relaxed);
+        }
         if held > self.run.samples_max {
             return Err(QueryError::TooManySamples { samples_max: self.run.samples_max });
         }

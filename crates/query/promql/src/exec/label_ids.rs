@@ -8,11 +8,24 @@ use model::LabelSet;
 use model::labels::NameFilter;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// How many rows ahead of a loop their labels are loaded.
+pub(super) const PREFETCHED_ROWS: usize = 4;
+
+/// Iterates over rows whose labels are about to be read. Those of a large table are not in the processor's cache.
+pub(super) fn with_prefetch<T>(rows: &[T], labels: impl Fn(&T) -> &LabelSet) -> impl Iterator<Item = &T> {
+    rows.iter().enumerate().map(move |(index, row)| {
+        rows.get(index + PREFETCHED_ROWS).inspect(|later| labels(later).prefetch());
+        row
+    })
+}
+
 /// Label sets with their ids.
 #[derive(Default)]
 pub(super) struct LabelIds {
     ids: HashTable<u32>,
     sets: Vec<LabelSet>,
+    /// The hash of each set, so that the table grows without reading the sets again.
+    hashes: Vec<u64>,
     scratch: Vec<u8>,
     /// The id found last: rows are sorted, so neighbours are often in one group.
     last: u32,
@@ -29,7 +42,11 @@ impl LabelIds {
         let mut bytes = std::mem::take(&mut self.scratch);
         bytes.clear();
         filter.write(labels, &mut bytes);
-        let id = self.find(&bytes, |scratch| LabelSet::from_parts([bytes.as_slice()], scratch));
+        let id = if bytes.len() == labels.as_bytes().len() {
+            self.id(labels)
+        } else {
+            self.find(&bytes, |scratch| LabelSet::from_parts([bytes.as_slice()], scratch))
+        };
         self.scratch = bytes;
         id
     }
@@ -51,7 +68,8 @@ impl LabelIds {
             None => {
                 let id = sets.len() as u32;
                 sets.push(make(&mut self.scratch));
-                self.ids.insert_unique(hash, id, |id| xxh3_64(sets[*id as usize].as_bytes()));
+                self.hashes.push(hash);
+                self.ids.insert_unique(hash, id, |id| self.hashes[*id as usize]);
                 id
             }
         };

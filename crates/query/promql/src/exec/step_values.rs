@@ -60,6 +60,15 @@ impl<T> Default for StepValues<T> {
     }
 }
 
+impl StepValues<f64> {
+    /// Like [`Self::from_values`], but copies all at once.
+    pub(super) fn from_slice(first: usize, values: &[f64]) -> Self {
+        let mut all = Self { first, values: SmallVec::from_slice(values) };
+        all.trim();
+        all
+    }
+}
+
 impl<T: StepValue> StepValues<T> {
     /// Makes room for some steps.
     pub(super) fn new(steps: Range<usize>) -> Self {

@@ -12,8 +12,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use model::{FloatHistogram, LabelSet};
+use smallvec::SmallVec;
 use storage::MemoryReservation;
 
+use super::label_ids::with_prefetch;
 use super::meter::Meter;
 use super::step_values::{StepValues, hull, overlap};
 use crate::error::QueryError;
@@ -24,6 +26,9 @@ pub(super) use super::step_values::{ABSENT, is_absent};
 
 /// How many steps are gone through with one list of the rows that reach into them.
 const STRETCH_STEPS: usize = 64;
+
+/// The indexes of the rows in one group. Rules make many groups of few rows, which need no allocation.
+pub(super) type RowIndexes = SmallVec<[u32; 4]>;
 
 /// The identity of a row.
 #[derive(Clone, Debug)]
@@ -51,6 +56,11 @@ pub(crate) struct VectorRows {
 impl VectorRows {
     pub(super) fn new(steps: usize) -> Self {
         Self { series: Vec::new(), steps, rows: Vec::new() }
+    }
+
+    /// Iterates over the series for a caller that reads all their labels.
+    pub(super) fn read_series(&self) -> impl Iterator<Item = &SeriesMeta> {
+        with_prefetch(&self.series, |series| &series.labels)
     }
 
     /// Returns whether any row has a histogram. Looks at all rows.
@@ -101,7 +111,7 @@ impl VectorRows {
 
     /// Cuts the steps of some rows into stretches, and yields each with the rows that reach into it, in their order. Whoever goes
     /// from step to step then looks at few rows that have ended or not begun.
-    pub(super) fn stretches(&self, rows: &[u32]) -> impl Iterator<Item = (Range<usize>, Vec<u32>)> {
+    pub(super) fn stretches(&self, rows: &[u32]) -> impl Iterator<Item = (Range<usize>, RowIndexes)> {
         let all = self.steps_of(rows);
         all.clone().step_by(STRETCH_STEPS).map(move |first| {
             let steps = first..all.end.min(first + STRETCH_STEPS);
@@ -203,7 +213,9 @@ impl VectorRows {
 
     /// Leaves only some rows, in a new order; no row twice.
     pub(super) fn choose(&mut self, order: &[usize]) {
-        self.series = order.iter().map(|index| self.series[*index].clone()).collect();
+        let mut series: Vec<_> = std::mem::take(&mut self.series).into_iter().map(Some).collect();
+        self.series =
+            order.iter().map(|index| series[*index].take().expect("no row is chosen twice")).collect();
         self.rows = order.iter().map(|index| std::mem::take(&mut self.rows[*index])).collect();
     }
 

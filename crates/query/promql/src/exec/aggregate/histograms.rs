@@ -13,7 +13,7 @@ use crate::exec::meter::Meter;
 use crate::exec::note::{EvalNote, EvalNotes};
 use crate::exec::partial::SumRow;
 use crate::exec::step_values::{StepValues, hull, overlap};
-use crate::exec::vector::{ABSENT, Cell, VectorRow, VectorRows};
+use crate::exec::vector::{ABSENT, Cell, RowIndexes, VectorRow, VectorRows};
 
 /// How many steps of a group a worker adds at a time.
 const STEPS_TILE: usize = 16;
@@ -162,7 +162,7 @@ impl HistogramFold {
     /// before.
     pub(super) fn add(
         &mut self,
-        rows_of: &[Vec<u32>],
+        rows_of: &[RowIndexes],
         all: &[VectorRow],
         meter: &Meter<'_>,
         mixed: impl Fn(usize) + Sync,

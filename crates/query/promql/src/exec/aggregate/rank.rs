@@ -9,7 +9,7 @@ use crate::exec::blocks::in_blocks;
 use crate::exec::function::nan_last;
 use crate::exec::meter::Meter;
 use crate::exec::step_values::StepValues;
-use crate::exec::vector::VectorRows;
+use crate::exec::vector::{RowIndexes, VectorRows};
 
 /// About how many cells a worker ranks at a time. Joins often rank thousands of groups of one series.
 const BLOCK_CELLS: usize = 4096;
@@ -51,7 +51,7 @@ fn rank_group(
     op: AggregateOp,
     counts: &[f64],
     input: &VectorRows,
-    mut rows: Vec<u32>,
+    mut rows: RowIndexes,
     meter: &Meter<'_>,
     kept: &mut Vec<(u32, u32)>,
 ) -> Result<(), QueryError> {

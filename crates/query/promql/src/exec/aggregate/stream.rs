@@ -13,12 +13,12 @@ use super::state::{
     AggregateState, CountState, DeviationState, GroupState, GroupStates, MaxState, MinState, VarianceState,
     add_row,
 };
-use super::{Aggregation, group_labels};
+use super::{AggregateOutput, Aggregation, group_labels};
 use crate::ast::{AggregateExpr, AggregateOp};
 use crate::error::QueryError;
 use crate::exec::function::drops_name;
 use crate::exec::kahan::{KahanSum, RunningMean};
-use crate::exec::label_ids::LabelIds;
+use crate::exec::label_ids::{LabelIds, with_prefetch};
 use crate::exec::meter::Meter;
 use crate::exec::note::EvalNote;
 use crate::exec::partial::PartialTable;
@@ -26,7 +26,7 @@ use crate::exec::range::RangeCall;
 use crate::exec::rows::FilledRows;
 use crate::exec::selector::{SelectorOutput, SeriesScan};
 use crate::exec::step_values::hull;
-use crate::exec::vector::{NAME_LABELS, SeriesMeta, VectorRow, VectorRows, share_one_name};
+use crate::exec::vector::{NAME_LABELS, RowIndexes, SeriesMeta, VectorRow, VectorRows, share_one_name};
 
 /// About how many cells one wave has.
 const WAVE_CELLS: usize = 1 << 20;
@@ -95,7 +95,9 @@ impl Aggregation<'_> {
         let drops = operand.drops_names();
         let removed = drops && !self.delays_names;
         let mut groups = series_groups(self.expr, series, removed);
-        let saves = groups.metas.len() * 2 <= series.len() && operand.steps() > 0;
+        // The states of one step are smaller than its rows, however many groups there are. Whoever merges them sorts the groups.
+        let are_small = operand.steps() == 1 && self.output == AggregateOutput::States;
+        let saves = are_small || groups.metas.len() * 2 <= series.len() && operand.steps() > 0;
         if !saves || removed && !share_one_name(series.iter().map(|one| &one.labels)) {
             let mut table = operand.table()?;
             if drops {
@@ -127,7 +129,7 @@ impl Aggregation<'_> {
         let steps = operand.steps();
         let mut states = vec![GroupStates::<S>::default(); groups.metas.len()];
         let mut histograms = HistogramFold::new(aggregate.op);
-        let mut rows_of: Vec<Vec<u32>> = vec![Vec::new(); groups.metas.len()];
+        let mut rows_of = vec![RowIndexes::new(); groups.metas.len()];
         let mut present: Vec<usize> = Vec::new();
         let wave = (WAVE_CELLS / steps).clamp(*WAVE_SERIES.start(), *WAVE_SERIES.end());
         for start in (0..series.len()).step_by(wave) {
@@ -136,7 +138,7 @@ impl Aggregation<'_> {
                 FilledRows::fill(start..end, meter, |index, buffer| operand.row(index, buffer))?;
             let samples = rows.iter().map(|row| row.floats.steps().len() + row.histogram_samples()).sum();
             meter.hold(samples)?;
-            rows_of.iter_mut().for_each(Vec::clear);
+            rows_of.iter_mut().for_each(RowIndexes::clear);
             for (at, (index, row)) in indexes.iter().zip(&rows).enumerate() {
                 rows_of[groups.of_series[*index] as usize].push(at as u32);
                 present.extend((!row.floats.is_empty()).then_some(index));
@@ -171,19 +173,18 @@ impl Aggregation<'_> {
 /// Adds rows to the states of their groups: groups side by side, or the stretches of a single one.
 fn add_wave<S: AggregateState>(
     states: &mut [GroupStates<S>],
-    rows_of: &[Vec<u32>],
+    rows_of: &[RowIndexes],
     rows: &[VectorRow],
     meter: &Meter<'_>,
 ) -> Result<(), QueryError> {
     let floats = |row: &u32| &rows[*row as usize].floats;
+    let steps_of = |members: &[u32]| members.iter().map(|row| floats(row).steps()).fold(0..0, hull);
+    meter.charge(
+        states.iter().zip(rows_of).map(|(states, members)| states.widening_bytes(steps_of(members))).sum(),
+    )?;
     let mut cells = 0;
     for (states, members) in states.iter_mut().zip(rows_of) {
-        let steps = members.iter().map(|row| floats(row).steps()).fold(0..0, hull);
-        let bytes = states.widening_bytes(steps.clone());
-        if bytes > 0 {
-            meter.charge(bytes)?;
-            states.widen(steps);
-        }
+        states.widen(steps_of(members));
         cells += states.steps().len();
     }
     meter.check_cells(cells)?;
@@ -215,7 +216,7 @@ fn series_groups(aggregate: &AggregateExpr, series: &[QuerySeries], names_remove
     }
     let mut ids = LabelIds::default();
     let filter = group_labels(aggregate).and_without(NAME_LABELS.into_iter().filter(|_| names_removed));
-    for (one, group) in series.iter().zip(&mut groups.of_series) {
+    for (one, group) in with_prefetch(series, |one| &one.labels).zip(&mut groups.of_series) {
         *group = ids.project(&one.labels, &filter);
     }
     groups.metas = ids.into_sets().into_iter().map(SeriesMeta::new).collect();

@@ -19,7 +19,7 @@ use crate::ast::{BinaryExpr, MatchCardinality, PositionRange, VectorMatching};
 use crate::engine::EngineConfig;
 use crate::error::QueryError;
 use crate::exec::blocks::in_blocks;
-use crate::exec::label_ids::LabelIds;
+use crate::exec::label_ids::{LabelIds, PREFETCHED_ROWS};
 use crate::exec::meter::Meter;
 use crate::exec::step_values::{StepValues, overlap};
 use crate::exec::vector::{ABSENT, NAME_LABELS, SeriesMeta, VectorRow, VectorRows, is_absent, labels_text};
@@ -32,7 +32,7 @@ const BLOCK_CELLS: usize = 4096;
 pub(super) type PerRow<T> = SmallVec<[T; 2]>;
 
 /// The rows of both sides that share a match group.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct MatchGroup {
     pub(super) labels: LabelSet,
     pub(super) left: PerRow<u32>,
@@ -55,22 +55,24 @@ pub(super) fn match_groups(
     // As a rule, each series of the smaller side has a group of its own.
     let expected = left.series.len().min(right.series.len());
     let mut ids = LabelIds::with_capacity(expected);
-    let mut groups: Vec<MatchGroup> = Vec::with_capacity(expected);
+    let mut sides: Vec<[PerRow<u32>; 2]> = Vec::with_capacity(expected);
     let signature = match_labels(matching).and_without(NAME_LABELS.into_iter().filter(|_| !matching.on));
-    for (is_left, side) in [(true, left), (false, right)] {
-        for (row, series) in side.series.iter().enumerate() {
+    for (side, vector) in [left, right].into_iter().enumerate() {
+        for (row, series) in vector.read_series().enumerate() {
             let id = if implied.is_empty() {
                 ids.project(&series.labels, &signature)
             } else {
                 ids.project(&series.labels.with_defaults(implied), &signature)
             };
-            groups.resize_with(ids.len(), MatchGroup::default);
-            let group = &mut groups[id as usize];
-            if is_left { group.left.push(row as u32) } else { group.right.push(row as u32) }
+            sides.resize_with(ids.len(), Default::default);
+            sides[id as usize][side].push(row as u32);
         }
     }
-    groups.iter_mut().zip(ids.into_sets()).for_each(|(group, labels)| group.labels = labels);
-    groups
+    sides
+        .into_iter()
+        .zip(ids.into_sets())
+        .map(|([left, right], labels)| MatchGroup { labels, left, right })
+        .collect()
 }
 
 /// One match group being computed: `many` are the rows of the side that may repeat.
@@ -86,6 +88,8 @@ struct GroupMatcher<'a> {
     /// The labels that a result has from its row of the many side, and from that of the one side.
     own_labels: NameFilter<'a>,
     included_labels: NameFilter<'a>,
+    /// The opposite of `own_labels`.
+    lost_labels: NameFilter<'a>,
     /// At which steps the many side has anything at all; computed when it matters.
     many_present: OnceLock<Vec<bool>>,
     /// Whether either side has a histogram; computed when it matters.
@@ -150,8 +154,11 @@ pub(super) fn evaluate(
         MatchCardinality::OneToOne => match_labels(&binary.matching),
         _ => NameFilter::without([]),
     };
+    let own_labels =
+        own_labels.and_without(included().chain(NAME_LABELS.into_iter().filter(|_| drops_names)));
     let matcher = GroupMatcher {
-        own_labels: own_labels.and_without(included().chain(NAME_LABELS.into_iter().filter(|_| drops_names))),
+        lost_labels: own_labels.inverted(),
+        own_labels,
         included_labels: NameFilter::only(included()),
         binary,
         operator: &operator,
@@ -177,8 +184,9 @@ pub(super) fn evaluate(
         let mut part = VectorRows::new(left.steps);
         let mut kept = meter.block_memory();
         let mut may_repeat = false;
-        for group in &groups[block] {
-            may_repeat |= matcher.group(group, &mut part, &mut kept)?;
+        for index in block {
+            groups.get(index + PREFETCHED_ROWS).inspect(|later| matcher.prefetch(later));
+            may_repeat |= matcher.group(&groups[index], &mut part, &mut kept)?;
         }
         if groups_stay_apart && may_repeat {
             part.join_equal(meter)?;
@@ -217,24 +225,18 @@ impl<'a> GroupMatcher<'a> {
         let many_rows = rows_of(self.many, many, group, stand_ins.many.as_ref());
         let one_rows = rows_of(self.one, one, group, stand_ins.one.as_ref());
         let mut taken_by_labels: Option<HashMap<LabelSet, StepValues<bool>>> = None;
-        let own_labels: PerRow<LabelSet> =
-            many_rows.iter().map(|row| self.own_labels.apply(row.labels)).collect();
-        // Real rows that lose no label still differ from one another, and so do their results.
-        let keeps_all = |(row, own): (&SideRow<'_>, &LabelSet)| {
-            row.is_real && own.as_bytes().len() == row.labels.as_bytes().len()
-        };
         let may_collide = many.len() > 1
             && (self.binary.matching.cardinality == MatchCardinality::OneToOne
-                || !many_rows.iter().zip(&own_labels).all(keeps_all));
+                || !self.lose_same_labels(&many_rows));
         let mut taken = StepValues::default();
-        for (many_row, own_labels) in many_rows.iter().zip(&own_labels) {
+        for many_row in &many_rows {
             for one_row in one_rows.iter().filter(|one_row| many_row.is_real || one_row.is_real) {
                 let steps = overlap(many_row.samples.steps(), one_row.samples.steps());
                 if steps.is_empty() {
                     continue;
                 }
                 self.meter.check()?;
-                let labels = self.with_included(own_labels, one_row.labels);
+                let labels = self.label_result(many_row.labels, one_row.labels);
                 // A long label of the one side is copied into every row of the many side.
                 kept.grow(labels.unshared_bytes() as u64)?;
                 if may_collide {
@@ -395,12 +397,26 @@ impl<'a> GroupMatcher<'a> {
         Ok(())
     }
 
-    /// Adds the labels that `group_left` or `group_right` takes from the one side.
-    fn with_included(&self, own: &LabelSet, one: &LabelSet) -> LabelSet {
+    /// Returns the labels of a result, with those that `group_left` or `group_right` takes from the one side.
+    fn label_result(&self, many: &LabelSet, one: &LabelSet) -> LabelSet {
         if self.binary.matching.include.is_empty() {
-            return own.clone();
+            return self.own_labels.apply(many);
         }
-        own.with_defaults(&self.included_labels.apply(one))
+        self.own_labels.apply_with_defaults(many, &self.included_labels.apply(one))
+    }
+
+    /// Returns whether all rows are real and lose the same labels, as the containers of a pod lose one metric name. They then
+    /// still differ from one another, and so do their results.
+    fn lose_same_labels(&self, rows: &[SideRow<'_>]) -> bool {
+        let mut lost = rows.iter().map(|row| self.lost_labels.apply(row.labels));
+        let first = lost.next();
+        rows.iter().all(|row| row.is_real) && lost.all(|labels| Some(labels) == first)
+    }
+
+    /// Starts loading the labels of a group's first rows into the processor's cache.
+    fn prefetch(&self, group: &MatchGroup) {
+        let many = if self.swapped { &group.right } else { &group.left };
+        many.iter().take(PREFETCHED_ROWS).for_each(|row| self.many.series[*row as usize].labels.prefetch());
     }
 }
 

@@ -47,7 +47,7 @@ impl FloatForm {
     /// Appends values that fit this form.
     pub(super) fn write(self, values: &[f64], out: &mut Vec<u8>) {
         match self {
-            Self::Raw => values.iter().for_each(|value| out.extend_from_slice(&value.to_le_bytes())),
+            Self::Raw => out.extend(values.iter().flat_map(|value| value.to_le_bytes())),
             Self::Differences8 => write_differences::<1>(values, out),
             Self::Differences16 => write_differences::<2>(values, out),
             Self::Differences32 => write_differences::<4>(values, out),

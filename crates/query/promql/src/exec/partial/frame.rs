@@ -18,6 +18,7 @@ use super::floats::FloatForm;
 use super::{PartialResult, PartialTable, cells_of_task, histogram, sums};
 use crate::annotation::{AnnotationLevel, AnnotationLocation, QueryAnnotations};
 use crate::ast::{AggregateExpr, AggregateOp, Expr, NodeId, NodeKind, PositionRange};
+use crate::exec::label_ids::with_prefetch;
 use crate::exec::step_values::StepValues;
 use crate::exec::vector::{ABSENT, Cell, SeriesMeta, VectorRow, VectorRows, is_absent};
 use crate::plan::{NodeTask, ResultForm};
@@ -62,17 +63,14 @@ pub(crate) enum FrameError {
     Memory(#[from] MemoryError),
 }
 
-/// The room that a frame of rows starts with: enough for one series of an instant query.
-const FRAME_BYTES_FIRST: usize = 512;
-
 /// Returns the frames of an evaluation.
 pub(crate) fn encode(part: &PartialResult, forms: RowForms) -> Vec<Bytes> {
     let mut frames = Vec::new();
     for (task, PartialTable { rows: table, sums, .. }) in part.tables.iter().enumerate() {
         let mut first = 0;
         while first < table.series.len() {
-            let rows = rows_of_frame(table, first, forms);
-            frames.push(rows_frame(task, table, first..first + rows, forms));
+            let (rows, bytes) = rows_of_frame(table, first, forms);
+            frames.push(rows_frame(task, table, first..first + rows, bytes, forms));
             first += rows;
         }
         sums::encode(task, sums, &mut frames);
@@ -81,7 +79,8 @@ pub(crate) fn encode(part: &PartialResult, forms: RowForms) -> Vec<Bytes> {
     frames
 }
 
-fn rows_of_frame(table: &VectorRows, first: usize, forms: RowForms) -> usize {
+/// Returns how many rows the next frame gets, and about how many bytes they take.
+fn rows_of_frame(table: &VectorRows, first: usize, forms: RowForms) -> (usize, usize) {
     let mut bytes = 0;
     let left = &table.series[first..];
     let full = left.iter().enumerate().position(|(index, series)| {
@@ -89,23 +88,31 @@ fn rows_of_frame(table: &VectorRows, first: usize, forms: RowForms) -> usize {
         bytes += series.labels.as_bytes().len() + table.rows[first + index].size_bytes() + bitmap_bytes;
         bytes >= FRAME_BYTES
     });
-    full.map_or(left.len(), |last| last + 1)
+    (full.map_or(left.len(), |last| last + 1), bytes)
 }
 
-fn rows_frame(task: usize, table: &VectorRows, rows: std::ops::Range<usize>, forms: RowForms) -> Bytes {
-    let mut out = Vec::with_capacity(FRAME_BYTES_FIRST);
+fn rows_frame(
+    task: usize,
+    table: &VectorRows,
+    rows: std::ops::Range<usize>,
+    bytes: usize,
+    forms: RowForms,
+) -> Bytes {
+    let mut out = Vec::with_capacity(bytes);
     out.push(ROWS);
     let mut sparse = Vec::new();
     push_unsigned(&mut out, task as u64);
     push_unsigned(&mut out, table.steps as u64);
     push_unsigned(&mut out, rows.len() as u64);
-    for series in &table.series[rows.clone()] {
+    for series in with_prefetch(&table.series[rows.clone()], |series| &series.labels) {
         out.push(if series.drop_name { DROP_NAME } else { 0 });
         push_bytes(&mut out, series.labels.as_bytes());
     }
     for row in &table.rows[rows] {
         push_row(&mut out, row, table.steps, forms, &mut sparse);
     }
+    // Whole numbers may have taken an eighth of their room, and a query's memory counts only the bytes in use.
+    out.shrink_to(2 * out.len());
     out.into()
 }
 
@@ -271,7 +278,7 @@ fn read_row(
     present.clear();
     let floats = if form & SPARSE == 0 {
         floats.read(cursor, len, present)?;
-        StepValues::from_values(first, present.iter().copied())
+        StepValues::from_slice(first, present)
     } else {
         let bitmap = cursor.take(len.div_ceil(8))?;
         let are_there = (0..len).map(|cell| bitmap[cell / 8] >> (cell % 8) & 1 == 1);

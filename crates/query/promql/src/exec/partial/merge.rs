@@ -6,7 +6,6 @@
 use std::ops::Range;
 use std::slice::ChunksExact;
 
-use hashbrown::HashMap;
 use model::LabelSet;
 
 use super::{NodePieces, PartialTable, SCALAR_CELLS, SumRow, TablePiece, rows_of};
@@ -19,6 +18,7 @@ use crate::exec::aggregate::state::{
 };
 use crate::exec::evaluator::Evaluator;
 use crate::exec::kahan::{KahanSum, RunningMean};
+use crate::exec::label_ids::LabelIds;
 use crate::exec::meter::Meter;
 use crate::exec::note::EvalNotes;
 use crate::exec::operands::{NodeResult, Operands};
@@ -29,15 +29,14 @@ use crate::plan::ResultForm;
 /// The rows of a result, found by labels.
 #[derive(Default)]
 struct RowIndex {
-    of_labels: HashMap<LabelSet, usize>,
+    ids: LabelIds,
     series: Vec<SeriesMeta>,
 }
 
 impl RowIndex {
     /// Returns the row of a series.
     fn row(&mut self, series: SeriesMeta) -> usize {
-        let next = self.series.len();
-        let row = *self.of_labels.entry(series.labels.clone()).or_insert(next);
+        let row = self.ids.id(&series.labels) as usize;
         match self.series.get_mut(row) {
             Some(known) => known.drop_name |= series.drop_name,
             None => self.series.push(series),

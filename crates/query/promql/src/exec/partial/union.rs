@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use super::TablePiece;
 use super::merge::PieceMerger;
 use crate::error::QueryError;
+use crate::exec::label_ids::PREFETCHED_ROWS;
 use crate::exec::vector::{SeriesMeta, VectorRow, VectorRows};
 
 /// A row, and where its samples are.
@@ -45,7 +46,10 @@ fn merged(first: Vec<PieceRow>, second: Vec<PieceRow>, has_equal: &mut bool) -> 
     while let ([one, ..], [other, ..]) = (first.as_slice(), second.as_slice()) {
         let order = one.series.labels.cmp(&other.series.labels);
         *has_equal |= order == Ordering::Equal;
-        all.extend(if order == Ordering::Greater { second.next() } else { first.next() });
+        let run = if order == Ordering::Greater { &mut second } else { &mut first };
+        // Sets mostly differ early.
+        run.as_slice().get(PREFETCHED_ROWS).inspect(|later| model::prefetch(later.series.labels.as_bytes()));
+        all.extend(run.next());
     }
     all.extend(first.chain(second));
     all

@@ -22,7 +22,7 @@ impl<'a> BudgetCheck<'a> {
     }
 
     /// Counts the samples of the next window; returns `false` once the query is stopped.
-    #[inline]
+    #[inline(always)]
     pub(super) fn goes_on(&mut self, floats: usize, histograms: usize) -> bool {
         self.samples_since_check += floats + histograms * FLOATS_PER_HISTOGRAM;
         if self.samples_since_check >= CHECK_SAMPLES {

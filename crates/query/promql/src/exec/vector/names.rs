@@ -5,7 +5,7 @@ use model::labels::{METRIC_NAME, NameFilter};
 
 use super::{SeriesMeta, VectorRows};
 use crate::error::QueryError;
-use crate::exec::label_ids::LabelIds;
+use crate::exec::label_ids::{LabelIds, PREFETCHED_ROWS};
 use crate::exec::meter::Meter;
 
 /// The labels that are removed together with a metric's name.
@@ -22,9 +22,6 @@ impl VectorRows {
             self.series.iter_mut().for_each(|series| series.drop_name = true);
             return Ok(());
         }
-        if self.series.iter().any(|series| has_type_or_unit(&series.labels)) {
-            meter.note_unmergeable();
-        }
         self.remove_names(|_| true, meter)
     }
 
@@ -38,7 +35,11 @@ impl VectorRows {
         let mut names_differ = false;
         let without_names = NameFilter::without(NAME_LABELS);
         let mut first: Option<String> = None;
-        for series in &mut self.series {
+        for index in 0..self.series.len() {
+            if let Some(later) = self.series.get(index + PREFETCHED_ROWS).filter(|later| choose(later)) {
+                later.labels.prefetch();
+            }
+            let series = &mut self.series[index];
             if !choose(series) {
                 names_differ = true;
                 continue;
@@ -49,7 +50,11 @@ impl VectorRows {
                 None => first = Some(name.to_owned()),
             }
             let extra = has_type_or_unit(&series.labels);
-            names_differ |= extra;
+            if extra {
+                // Without its type or unit, the row may equal one of another part.
+                meter.note_unmergeable();
+                names_differ = true;
+            }
             if !name.is_empty() || extra {
                 series.labels = without_names.apply(&series.labels);
             }
@@ -63,7 +68,7 @@ impl VectorRows {
         let mut ids = LabelIds::default();
         let mut firsts: Vec<usize> = Vec::with_capacity(self.series.len());
         let mut joins: Vec<(usize, usize)> = Vec::new();
-        for (index, series) in self.series.iter().enumerate() {
+        for (index, series) in self.read_series().enumerate() {
             match firsts.get(ids.id(&series.labels) as usize) {
                 None => firsts.push(index),
                 Some(first) => joins.push((*first, index)),
