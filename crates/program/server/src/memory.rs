@@ -38,12 +38,20 @@ const AGENT_REMOTE_WRITE_PERCENT: u64 = 30;
 const GATEWAY_CACHES_PERCENT: u64 = 40;
 /// The same beside heads in one process.
 const STANDALONE_CACHES_PERCENT: u64 = 12;
+/// Summaries get one in this many bytes of what queries have. kube-prometheus's rules need 370 MB at a million series, which 4 GiB then give.
+const SUMMARIES_SHARE: u64 = 4;
+const SUMMARIES_BYTES_MIN: u64 = 64 << 20;
 /// The assumed memory limit if the system reports none.
 const UNKNOWN_BYTES: u64 = 8 << 30;
 
 /// Returns the default memory limit of all queries together.
 pub(crate) fn for_queries_bytes() -> u64 {
     share_bytes(QUERIES_PERCENT)
+}
+
+/// Returns the default size of the cache of summaries, given the memory of all queries.
+pub(crate) fn for_summaries_bytes(queries_bytes: u64) -> u64 {
+    (queries_bytes / SUMMARIES_SHARE).max(SUMMARIES_BYTES_MIN)
 }
 
 /// Returns the default memory limit of an ingester's heads.

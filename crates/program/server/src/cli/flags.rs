@@ -159,9 +159,9 @@ pub(crate) struct QueryFlags {
     /// Size of the result cache for range queries; 0 disables it
     #[arg(long = "query.result-cache-size", value_name = "SIZE", value_parser = size_bytes, default_value = "64MB")]
     pub(crate) result_cache_bytes_max: u64,
-    /// Size of the cache that spares repeated queries most samples of windows of four hours or more; 0 disables it
-    #[arg(long = "query.summary-cache-size", value_name = "SIZE", value_parser = size_bytes, default_value = "64MB")]
-    pub(crate) summary_cache_bytes_max: u64,
+    /// Size of the cache that spares repeated queries most samples of windows of four hours or more; 0 disables it [default: a quarter of what all queries can hold, and at least 64MB]
+    #[arg(long = "query.summary-cache-size", value_name = "SIZE", value_parser = size_bytes)]
+    pub(crate) summary_cache_bytes_max: Option<u64>,
     /// Maximum number of concurrent queries; rules, large queries, and queries that read blocks or remote clusters, are counted separately
     #[arg(long = "query.max-concurrency", value_name = "COUNT", default_value_t = 20)]
     pub(crate) concurrency_max: usize,
@@ -225,7 +225,6 @@ impl QueryFlags {
             format!("--query.max-samples={}", self.samples_max),
             format!("--query.max-series={}", self.series_max),
             format!("--query.result-cache-size={}", self.result_cache_bytes_max),
-            format!("--query.summary-cache-size={}", self.summary_cache_bytes_max),
             format!("--query.max-concurrency={}", self.concurrency_max),
             format!("--query.max-queued={}", self.queued_max),
             format!("--query.lookback-delta={}", ms(self.lookback)),
@@ -237,6 +236,7 @@ impl QueryFlags {
         let sizes = [
             ("query.max-memory-bytes", self.memory_bytes_max),
             ("query.max-total-memory-bytes", self.memory_bytes_total_max),
+            ("query.summary-cache-size", self.summary_cache_bytes_max),
             ("query.max-large-concurrency", self.large_concurrency_max),
             ("query.slice-size", self.slice_bytes),
             ("query.result-cache-min-samples", self.result_cache_samples_min),

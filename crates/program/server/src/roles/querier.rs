@@ -136,7 +136,9 @@ pub(super) fn engine(settings: &ProcessSettings) -> EngineConfig {
         auto_downsampling: query.auto_downsampling,
         result_cache_bytes_max: query.result_cache_bytes_max,
         result_cache_samples_min: query.result_cache_samples_min.unwrap_or(usual.result_cache_samples_min),
-        summary_cache_bytes_max: query.summary_cache_bytes_max,
+        summary_cache_bytes_max: query
+            .summary_cache_bytes_max
+            .unwrap_or(memory::for_summaries_bytes(memory_bytes_total_max)),
         slice_ms: query.slice_duration.map(|length| length.as_millis() as i64).or(usual.slice_ms),
         slice_bytes: query.slice_bytes.unwrap_or(usual.slice_bytes),
         ..usual
