@@ -71,7 +71,7 @@ const LAYERS: [&[&str]; 15] = [
     &["server"],
     &["tools"],
     &["norn"],
-    &["tests", "simulation", "fuzz", "promload"],
+    &["tests", "simulation", "fuzz", "promload", "engine_bench"],
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
