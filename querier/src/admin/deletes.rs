@@ -222,14 +222,14 @@ impl Admin for SeriesDeletes {
     }
 
     async fn block_query(&self, block: BlockedQuery) -> Result<(), StorageError> {
-        let needed = if block.dashboard.is_empty() {
-            ClusterLevel::BLOCKED_QUERIES
+        let (needed, what, remedy) = if block.dashboard.is_empty() {
+            (ClusterLevel::BLOCKED_QUERIES, "through the API", "use norn.blocked_queries")
         } else {
-            ClusterLevel::BLOCKED_PANELS
+            (ClusterLevel::BLOCKED_PANELS, "a dashboard", "block its queries by their text")
         };
         if self.data_nodes.session.state().level < needed {
             let message = format!(
-                "blocking through the API needs cluster level {needed}: finish the upgrade (norn admin level), or use norn.blocked_queries"
+                "blocking {what} needs cluster level {needed}: finish the upgrade (norn admin level), or {remedy}"
             );
             return Err(StorageError::new(ErrorKind::Unavailable, message));
         }

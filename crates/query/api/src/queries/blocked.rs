@@ -8,7 +8,7 @@ use model::Matcher;
 use parking_lot::Mutex;
 
 use super::Queries;
-use crate::{ApiError, QueryOrigin, QueryRequest, Steps};
+use crate::{ApiError, QueryOrigin, QueryRequest, RequestOrigin, Steps};
 
 /// The blocks in force in one process.
 #[derive(Debug, Default)]
@@ -60,9 +60,13 @@ impl Queries {
     /// Refuses a read without PromQL, such as a list of series, if the text of its selector is blocked. The refusal is counted,
     /// logged and listed like that of a query.
     pub(crate) fn check_not_blocked(&self, selector: &str, caller: &Caller) -> Result<(), ApiError> {
-        self.blocks.check(selector, caller, &QueryOrigin::default(), false).inspect_err(|refusal| {
+        let dashboard = RequestOrigin::current()
+            .and_then(|request| request.dashboard.as_deref().map(QueryOrigin::cut_name));
+        let origin =
+            Arc::new(QueryOrigin { dashboard: dashboard.unwrap_or_default(), ..QueryOrigin::default() });
+        self.blocks.check(selector, caller, &origin, false).inspect_err(|refusal| {
             let request = QueryRequest { text: selector, steps: Steps::instant(self.now_ms()) };
-            let mut tracked = self.track(caller, &Arc::default(), request, self.engine().control(None));
+            let mut tracked = self.track(caller, &origin, request, self.engine().control(None));
             tracked.report.is_blocked = true;
             tracked.report.error = Some(refusal.to_string());
         })

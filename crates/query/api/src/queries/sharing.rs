@@ -6,8 +6,10 @@
 //!
 //! An instant query shares only with `max_age`. It then takes one of the recent `answers`, or that of a running query.
 //!
-//! Errors and incomplete answers are never taken: whoever waited for one runs by itself. A query whose caller leaves goes on while
-//! others wait for it, and a moment longer, since Grafana cancels its open requests just before it sends them again.
+//! An error is never taken, and an incomplete answer only by those who arrived before its query began.
+//!
+//! A query whose caller leaves goes on while others wait for it, and a moment longer, since Grafana cancels its open requests
+//! just before it sends them again.
 
 mod answers;
 mod flights;
@@ -44,6 +46,8 @@ pub(super) struct SharedCall {
     key: Arc<SharingKey>,
     steps: Steps,
     age_max: Duration,
+    /// How far its time is ahead of the querier's clock.
+    skew_ms: i64,
     /// How many flights had begun when it arrived.
     flights_before: u64,
     /// Set once it runs itself.
@@ -96,7 +100,8 @@ impl Queries {
         age_max: Duration,
     ) -> QueryOutcome {
         let steps = request.steps;
-        let is_present = steps.start_ms.0.abs_diff(self.now_ms().0) <= PRESENT_MS;
+        let skew_ms = steps.start_ms.ms_since(self.now_ms());
+        let is_present = skew_ms.unsigned_abs() <= PRESENT_MS;
         let may_share = !steps.is_instant() || (is_present && !age_max.is_zero());
         let Some(key) = may_share.then(|| SharingKey::new(request, &scope, &options)).flatten() else {
             return self.run(request, scope, options).await;
@@ -106,6 +111,7 @@ impl Queries {
             key: Arc::new(key),
             steps,
             age_max,
+            skew_ms,
             flights_before,
             own_flight: OnceLock::new(),
         });
@@ -141,25 +147,26 @@ impl Queries {
         };
         let (result, report) =
             self.run_attempts(tracked, context, &*self.ports.views, call.request(), options).await?;
-        if result.has_passing_notice() || !(call.steps.is_instant() || lead.has_takers()) {
+        let is_kept = call.steps.is_instant() && !result.has_passing_notice();
+        if !is_kept && !lead.has_takers() {
             return Ok((result, report));
         }
         // Without memory for a copy, the others run by themselves.
         let Ok(memory) = tracked.control.reserve(result.value.kept_bytes()) else {
             return Ok((result, report));
         };
-        let (result, answer) = SharedAnswer::copy_from(result, memory.bytes()).await?;
-        if call.steps.is_instant() {
+        let (result, answer) = SharedAnswer::copy_from(result, memory.bytes(), call.skew_ms).await?;
+        if is_kept {
             self.shared.recent.keep(&call.key, &answer);
         }
         lead.finish(answer, memory);
         Ok((result, report))
     }
 
-    /// Waits for at most two equal queries: one that fills the cache, and one whose answer it may take.
+    /// Waits for at most two equal queries: one that runs already, and one that begins after it has arrived.
     async fn wait_for_equal(&self, call: &SharedCall, tracked: &TrackedQuery<'_>) -> WaitEnd<'_> {
         let control = &tracked.control;
-        if let Some(answer) = self.shared.recent.get(&call.key, call.age_max)
+        if let Some(answer) = self.shared.recent.get(call)
             && let Some(result) = answer.copy_for(control).await
         {
             return WaitEnd::Answered(result);
@@ -168,24 +175,26 @@ impl Queries {
         loop {
             match self.shared.flights.join(call, wanted, control, self.limits().queued_max) {
                 FlightRole::Lead(lead) => return WaitEnd::MustRun(lead),
-                FlightRole::AwaitCache(waiter) => {
-                    waiter.wait_for_cache().await;
-                    wanted = WaitFor::Answer;
-                }
+                FlightRole::AwaitCache(waiter) => waiter.wait_for_cache().await,
                 FlightRole::AwaitAnswer(mut waiter) => {
-                    if let Some(answer) = waiter.wait_for_answer().await
+                    if let Some(answer) = waiter.wait_for_answer(call).await
                         && let Some(result) = answer.copy_for(control).await
                     {
                         return WaitEnd::Answered(result);
                     }
-                    wanted = WaitFor::Nothing;
                 }
             }
+            wanted = if wanted == WaitFor::CacheOrAnswer { WaitFor::Answer } else { WaitFor::Nothing };
         }
     }
 }
 
 impl SharedCall {
+    /// Returns whether an answer is recent enough. If its caller's clock differs from this one's, that adds to its age.
+    fn accepts(&self, age: Duration, skew_ms: i64) -> bool {
+        age + Duration::from_millis(self.skew_ms.abs_diff(skew_ms)) <= self.age_max
+    }
+
     fn request(&self) -> QueryRequest<'_> {
         QueryRequest { text: &self.key.text, steps: self.steps }
     }

@@ -167,10 +167,50 @@ async fn only_equal_queries_for_the_present_get_a_recent_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partial_answer_is_not_shared() {
+async fn a_partial_answer_goes_only_to_those_who_asked_before_it_was_begun() {
+    for path in [GRAPH, INSTANT] {
+        let querier = SlowQuerier::new();
+        querier.reads.warnings.write().push("partial result".to_owned());
+        let began = Instant::now();
+        assert!(
+            join_all([path; 8].map(|path| querier.ask(path)))
+                .await
+                .into_iter()
+                .all(|sample| sample.unwrap()[1] == "3")
+        );
+        assert_eq!((began.elapsed().as_secs(), querier.selects()), (6, 2), "{path}");
+        querier.ask(path).await.unwrap();
+        assert_eq!(querier.selects(), 3, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_clock_does_not_make_the_answers_of_others_older() {
     let querier = SlowQuerier::new();
-    querier.reads.warnings.write().push("partial result".to_owned());
-    join_all([INSTANT; 2].map(|path| querier.ask(path))).await;
-    querier.ask(INSTANT).await.unwrap();
-    assert_eq!(querier.selects(), 3);
+    for time in [991, 1000, 1009] {
+        assert_eq!(
+            querier.ask(&format!("query?query=count(up)&max_age=1s&time={time}")).await.unwrap()[0],
+            time
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_graph_that_times_out_says_so() {
+    let request = Request::get(format!("/api/v1/{GRAPH}&timeout=1s")).body(Body::empty()).unwrap();
+    let body: Value = serde_json::from_slice(&send(&SlowQuerier::new().routes, request).await.2).unwrap();
+    assert_eq!(body["errorType"], "timeout");
+}
+
+#[tokio::test]
+async fn a_blocked_dashboard_lists_no_series() {
+    let querier = SlowQuerier::new();
+    querier
+        .queries
+        .blocks()
+        .set_added(vec![config::norn::BlockedQuery { dashboard: "d".to_owned(), ..Default::default() }]);
+    for (dashboard, status) in [("d", 400), ("other", 200)] {
+        let request = Request::get("/api/v1/series?match[]=up").header("X-Dashboard-Uid", dashboard);
+        assert_eq!(send(&querier.routes, request.body(Body::empty()).unwrap()).await.0, status);
+    }
 }

@@ -59,14 +59,17 @@ pub(super) async fn run(query: PlannedQuery<'_>) -> Result<QueryResult, QueryErr
     let timeout = options.timeout.unwrap_or(Duration::MAX).min(engine.timeout());
     let reuse = ReusableQuery { query, key, control: control.clone() };
     // The request for changes waits as long as a read does, so it needs the query's deadline too.
+    let deadline = async {
+        tokio::time::sleep(timeout).await;
+        // This must come before the run is dropped, which would stop the query as cancelled.
+        control.0.stop(StopReason::Timeout);
+        control.stopped().await
+    };
     tokio::select! {
         biased;
         result = reuse.run() => result,
         error = control.stopped() => Err(error),
-        () = tokio::time::sleep(timeout) => {
-            control.0.stop(StopReason::Timeout);
-            Err(control.stopped().await)
-        }
+        error = deadline => Err(error),
     }
 }
 

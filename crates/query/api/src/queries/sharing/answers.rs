@@ -1,7 +1,6 @@
 //! The answers that equal queries take, and the cache of those to instant queries with `max_age`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use model::lru::LruMap;
 use parking_lot::Mutex;
@@ -9,6 +8,7 @@ use promql::{Engine, QueryControl, QueryResult, QueryValue};
 use storage::{MemoryCache, WorkPool};
 use tokio::time::Instant;
 
+use super::SharedCall;
 use super::key::SharingKey;
 use crate::ApiError;
 
@@ -21,14 +21,16 @@ const ENTRY_BYTES: u64 = 1024;
 /// Larger values are copied off the async threads.
 const INLINE_BYTES_MAX: u64 = 1 << 20;
 
-/// A complete answer.
+/// The answer of one query, for others.
 #[derive(Debug)]
 pub(super) struct SharedAnswer {
     value: QueryValue,
     value_bytes: u64,
     warnings: Vec<String>,
     infos: Vec<String>,
+    pub(super) is_complete: bool,
     answered_at: Instant,
+    skew_ms: i64,
 }
 
 /// The last answer of each instant query with `max_age`. Evicts the least recently used first.
@@ -54,11 +56,15 @@ impl SharedAnswer {
     pub(super) async fn copy_from(
         result: QueryResult,
         value_bytes: u64,
+        skew_ms: i64,
     ) -> Result<(QueryResult, Arc<Self>), ApiError> {
         let (value, result) = run_copy(value_bytes, move || (result.value.clone(), result)).await?;
         let warnings = result.warnings.clone();
         let infos = result.infos.clone();
-        Ok((result, Arc::new(Self { value, value_bytes, warnings, infos, answered_at: Instant::now() })))
+        let is_complete = !result.has_passing_notice();
+        let answer =
+            Self { value, value_bytes, warnings, infos, is_complete, answered_at: Instant::now(), skew_ms };
+        Ok((result, Arc::new(answer)))
     }
 
     /// Returns the answer as the result of another query; `None` if that has no memory for it.
@@ -83,8 +89,12 @@ impl RecentAnswers {
         cache
     }
 
-    pub(super) fn get(&self, key: &Arc<SharingKey>, age_max: Duration) -> Option<Arc<SharedAnswer>> {
-        self.kept.lock().get(key).filter(|answer| answer.answered_at.elapsed() <= age_max).cloned()
+    pub(super) fn get(&self, call: &SharedCall) -> Option<Arc<SharedAnswer>> {
+        self.kept
+            .lock()
+            .get(&call.key)
+            .filter(|answer| call.accepts(answer.answered_at.elapsed(), answer.skew_ms))
+            .cloned()
     }
 
     pub(super) fn keep(&self, key: &Arc<SharingKey>, answer: &Arc<SharedAnswer>) {

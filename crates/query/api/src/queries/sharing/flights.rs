@@ -31,6 +31,7 @@ pub(super) struct Flight {
     /// How many flights began before it. It reads nothing before it has its number.
     number: u64,
     steps: Steps,
+    skew_ms: i64,
     control: QueryControl,
     /// Each waiter has a receiver.
     has_ended: watch::Sender<bool>,
@@ -98,6 +99,7 @@ impl Flights {
             Arc::new(Flight {
                 number: self.begun.fetch_add(1, Ordering::SeqCst),
                 steps: call.steps,
+                skew_ms: call.skew_ms,
                 control: control.clone(),
                 has_ended: watch::Sender::new(false),
                 answer: Mutex::default(),
@@ -112,7 +114,15 @@ impl Flights {
 
 impl Flight {
     fn answers(&self, call: &SharedCall) -> bool {
-        call.steps.is_instant() || (self.steps == call.steps && self.number >= call.flights_before)
+        if call.steps.is_instant() {
+            call.accepts(Duration::ZERO, self.skew_ms)
+        } else {
+            self.steps == call.steps && self.began_after(call)
+        }
+    }
+
+    fn began_after(&self, call: &SharedCall) -> bool {
+        self.number >= call.flights_before
     }
 
     fn fills_cache_for(&self, steps: Steps) -> bool {
@@ -185,9 +195,11 @@ impl FlightWaiter {
         }
     }
 
-    /// Returns `None` if the flight ends without an answer for others.
-    pub(super) async fn wait_for_answer(&mut self) -> Option<Arc<SharedAnswer>> {
+    /// Returns `None` if the flight ends without an answer for this call.
+    pub(super) async fn wait_for_answer(&mut self, call: &SharedCall) -> Option<Arc<SharedAnswer>> {
         self.has_ended.changed().await.ok()?;
-        self.flight.answer.lock().as_ref().map(|(answer, _)| Arc::clone(answer))
+        let answer = self.flight.answer.lock().as_ref().map(|(answer, _)| Arc::clone(answer));
+        // What an earlier query lacked may have been back when this one arrived.
+        answer.filter(|answer| answer.is_complete || self.flight.began_after(call))
     }
 }
