@@ -131,7 +131,6 @@ impl GroupEvaluator {
         if self.alerts.holds(epoch) {
             // The group was edited, and the former worker has passed its alerts and series on.
             self.alerts.assign_ids();
-            (0..self.group.rules.len()).for_each(|index| self.show_alerts(index));
         } else {
             self.former_progress = self.alerts.take_over(epoch).await?;
             for (position, series) in self.alerts.load_smallest_first(&self.memory) {
@@ -141,6 +140,8 @@ impl GroupEvaluator {
                 }
             }
         }
+        // They go on firing, and the first evaluation may be an interval away.
+        (0..self.group.rules.len()).for_each(|index| self.show_alerts(index));
         self.alerts.expire_removed_rules();
         Ok(())
     }

@@ -67,6 +67,7 @@ async fn a_hub_sends_lists_and_ends_its_alarm() {
     let hub = start_hub(dir).await;
     let (_, alarm) = until("the alarm", async || inbox.alerts().pop().ok_or_else(String::new)).await;
     assert_eq!(alarm["labels"]["alertname"], "NornClusterUnreachable");
+    assert_eq!(alarm["labels"]["entry"], "us");
     assert_eq!(alarm["labels"]["site"], "hub");
     assert!(alarm["annotations"]["description"].to_string().contains(&nobody), "{alarm}");
     let rules = hub.api().json("/api/v1/rules").await.expect("it answers");

@@ -32,9 +32,9 @@ pub(crate) async fn run(
         for entry in entries {
             let is_up = entry.error.is_empty();
             clusters.metrics.up(&entry.name).set(i64::from(is_up));
-            let mut check = earlier
-                .remove(&entry.name)
-                .unwrap_or_else(|| session.alarm_check(Alarm::ClusterUnreachable, ALARM_DELAY));
+            let mut check = earlier.remove(&entry.name).unwrap_or_else(|| {
+                session.alarm_check(Alarm::ClusterUnreachable, ALARM_DELAY).for_entry(&entry.name)
+            });
             check.report((!is_up).then(|| format!("cluster {:?}: {}", entry.name, entry.error)));
             checks.insert(entry.name, check);
         }

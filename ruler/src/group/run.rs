@@ -113,7 +113,7 @@ impl GroupEvaluator {
         Ok(())
     }
 
-    /// Shows the alerts of a rule that has no result yet, after an edit or for lack of memory.
+    /// Shows the alerts of a rule that has no result yet, after an edit or a takeover, or for lack of memory.
     pub(super) fn show_alerts(&self, index: usize) {
         self.status.note_all_alerts(index, self.alerts.list_active(index), self.alerts.count_unloaded(index));
     }

@@ -52,6 +52,20 @@ async fn an_alert_is_stored_and_told_and_outlives_its_ruler() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_ruler_lists_the_firing_alerts_before_it_evaluates() {
+    let mut bench = RulerBench::new(&ONE_ALERT.replace("name: g", "name: g\n  interval: 20s")).await;
+    bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 0.0)])).await;
+    bench.raise_level().await;
+    let (first, _ruler) = bench.start("r0").await;
+    bench.find(|event| matches!(event, RulerEvent::Wrote(..)).then_some(())).await;
+    stop(first).await;
+    let (second, ruler) = bench.start("r1").await;
+    until(|| active_at(&ruler).is_some()).await;
+    assert_eq!(ruler.groups()[0].rules[0].last_evaluation_ms, None);
+    stop(second).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_alert_outlives_a_change_of_its_group() {
     for is_in_state in [true, false] {
         let mut bench = RulerBench::new(ONE_ALERT).await;

@@ -1,9 +1,9 @@
 //! Turns the causes that members report into alerts that begin and end. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use alerts::{Alarm, AlertNotice};
-use model::TimestampMs;
+use model::{LabelSet, TimestampMs};
 use proto::control::AlarmCause;
 
 /// How long an alarm outlasts its last cause: a new leader, or the next ruler of a group, needs time to find the cause again.
@@ -22,7 +22,8 @@ const RESOLVED_KEPT_MS: i64 = 300_000;
 /// The alarms as one ruler or notifier knows them.
 #[derive(Debug, Default)]
 pub struct ClusterAlarms {
-    alarms: BTreeMap<Alarm, AlarmState>,
+    /// By alarm and entry. Most alarms have only the empty one.
+    alarms: BTreeMap<(Alarm, String), AlarmState>,
     renewed_ms: TimestampMs,
 }
 
@@ -45,10 +46,18 @@ impl ClusterAlarms {
         now_ms: TimestampMs,
     ) -> Option<Vec<AlertNotice>> {
         let mut is_due = !self.alarms.is_empty() && (now_ms - self.renewed_ms).abs() >= RENEW_EACH_MS;
-        for alarm in Alarm::ALL {
-            let texts =
-                causes.iter().filter(|cause| cause.alarm == alarm.name()).map(|cause| cause.text.as_str());
-            is_due |= self.advance(alarm, texts.collect(), now_ms);
+        let mut keys: BTreeSet<(Alarm, String)> = self.alarms.keys().cloned().collect();
+        for cause in causes {
+            let alarm = Alarm::ALL.into_iter().find(|alarm| alarm.name() == cause.alarm);
+            keys.extend(alarm.map(|alarm| (alarm, cause.entry.clone())));
+        }
+        for (alarm, entry) in keys {
+            // An undecided cause has no text, and may be about any entry.
+            let own = causes.iter().filter(|cause| {
+                cause.alarm == alarm.name() && (cause.entry == entry || cause.text.is_empty())
+            });
+            let texts = own.map(|cause| cause.text.as_str()).collect();
+            is_due |= self.advance((alarm, entry), texts, now_ms);
         }
         if !is_due {
             return None;
@@ -56,30 +65,34 @@ impl ClusterAlarms {
         self.renewed_ms = now_ms;
         self.alarms
             .retain(|_, state| state.ended_ms.is_none_or(|ended_ms| now_ms - ended_ms < RESOLVED_KEPT_MS));
-        let notice = |(alarm, state): (&Alarm, &AlarmState)| {
+        let notice = |((alarm, entry), state): (&(Alarm, String), &AlarmState)| {
             let note = if state.is_undecided { UNCONFIRMED } else { "" };
-            alarm.notice(
+            let notice = alarm.notice(
                 &format!("{}{note}", state.description),
                 base_url,
                 state.starts_at_ms,
                 state.ended_ms.unwrap_or(now_ms + VALID_MS),
-            )
+            );
+            AlertNotice {
+                labels: notice.labels.with_defaults(&LabelSet::from_pairs([("entry", entry)])),
+                ..notice
+            }
         };
         Some(self.alarms.iter().map(notice).collect())
     }
 
     /// Returns whether the alarm begins or ends.
-    fn advance(&mut self, alarm: Alarm, mut texts: Vec<&str>, now_ms: TimestampMs) -> bool {
+    fn advance(&mut self, key: (Alarm, String), mut texts: Vec<&str>, now_ms: TimestampMs) -> bool {
         let is_undecided = texts.contains(&"");
         texts.retain(|text| !text.is_empty());
         let description = texts.join("\n");
         // Each process sees an outage for itself, so there is no other to wait for.
-        let hold_ms = if alarm == Alarm::ControlGroupUnavailable { 0 } else { HOLD_MS };
-        match self.alarms.get_mut(&alarm).filter(|state| state.ended_ms.is_none()) {
+        let hold_ms = if key.0 == Alarm::ControlGroupUnavailable { 0 } else { HOLD_MS };
+        match self.alarms.get_mut(&key).filter(|state| state.ended_ms.is_none()) {
             None if description.is_empty() => false,
             None => {
                 self.alarms.insert(
-                    alarm,
+                    key,
                     AlarmState {
                         description,
                         starts_at_ms: now_ms,
@@ -113,9 +126,40 @@ mod tests {
     use super::*;
 
     #[test]
+    fn each_lost_cluster_has_an_alert_that_begins_and_ends_by_itself() {
+        let own = std::sync::Arc::<crate::causes::OwnCauses>::default();
+        let mut alarms = ClusterAlarms::default();
+        let mut firing = |second: i64| {
+            let now_ms = TimestampMs(second * 1000);
+            let notices =
+                alarms.update(&own.to_wire(cluster::MemberRole::Querier, "q"), "", now_ms).expect("a change");
+            notices
+                .iter()
+                .filter(|one| one.ends_at_ms > now_ms)
+                .map(|one| one.labels.get("entry"))
+                .collect::<String>()
+        };
+        let mut checks = Vec::new();
+        for (second, entry) in (0..).zip(["a", "b", "c", "d", "e", "f"]) {
+            let mut check = own.check(Alarm::ClusterUnreachable, std::time::Duration::ZERO).for_entry(entry);
+            check.report_undecided();
+            check.report(Some("no answer".to_owned()));
+            checks.push(check);
+            assert!(firing(second).ends_with(entry));
+        }
+        checks[0].report(None);
+        assert!(own.list_undecided().is_empty());
+        assert_eq!(firing(200), "bcdef");
+    }
+
+    #[test]
     fn an_alarm_fires_at_once_and_outlasts_a_change_of_leader() {
         let mut alarms = ClusterAlarms::default();
-        let cause = |text: &str| AlarmCause { alarm: "NornRulesFailing".to_owned(), text: text.to_owned() };
+        let cause = |text: &str| AlarmCause {
+            alarm: "NornRulesFailing".to_owned(),
+            text: text.to_owned(),
+            entry: String::new(),
+        };
         let mut ends = |causes: &[AlarmCause], second: i64| {
             let notices = alarms.update(causes, "http://norn", TimestampMs(second * 1000))?;
             Some(

@@ -19,6 +19,8 @@ use tracing::{info, warn};
 
 /// How many causes of one alarm are passed on.
 const CAUSES_PER_ALARM_MAX: usize = 5;
+/// For how many entries an alarm is passed on, with one cause each.
+const ENTRIES_PER_ALARM_MAX: usize = 100;
 /// The longest text of a cause.
 const TEXT_BYTES_MAX: usize = 512;
 
@@ -59,8 +61,8 @@ pub(crate) struct OwnCauses {
 #[derive(Default)]
 struct RaisedCauses {
     last_id: u64,
-    by_id: BTreeMap<u64, (Alarm, String)>,
-    /// The checks that have failed or could not tell since they last passed.
+    by_id: BTreeMap<u64, AlarmCause>,
+    /// The checks that have no cause yet, but have failed or could not tell since they last passed.
     undecided: BTreeMap<u64, Alarm>,
 }
 
@@ -68,7 +70,14 @@ impl OwnCauses {
     pub(crate) fn check(self: &Arc<Self>, alarm: Alarm, delay: Duration) -> AlarmCheck {
         let mut raised = self.raised.lock();
         raised.last_id += 1;
-        AlarmCheck { causes: Arc::clone(self), id: raised.last_id, alarm, delay, failing_since: None }
+        AlarmCheck {
+            causes: Arc::clone(self),
+            id: raised.last_id,
+            alarm,
+            entry: String::new(),
+            delay,
+            failing_since: None,
+        }
     }
 
     /// Returns the causes for a heartbeat. The reporter comes last, since a reader takes the first name for what has failed.
@@ -79,9 +88,9 @@ impl OwnCauses {
             format!(" (reported by {role} {name})")
         };
         let text_bytes_max = TEXT_BYTES_MAX.saturating_sub(reporter.len());
-        bounded_causes(self.raised.lock().by_id.values().map(|(alarm, text)| AlarmCause {
-            alarm: alarm.name().to_owned(),
-            text: format!("{}{reporter}", &text[..text.floor_char_boundary(text_bytes_max)]),
+        bounded_causes(self.raised.lock().by_id.values().map(|cause| AlarmCause {
+            text: format!("{}{reporter}", &cause.text[..cause.text.floor_char_boundary(text_bytes_max)]),
+            ..cause.clone()
         }))
     }
 
@@ -102,7 +111,15 @@ impl OwnCauses {
 pub fn bounded_causes(causes: impl Iterator<Item = AlarmCause>) -> Vec<AlarmCause> {
     let mut kept: Vec<AlarmCause> = Vec::new();
     for mut cause in causes {
-        if kept.iter().filter(|other| other.alarm == cause.alarm).count() < CAUSES_PER_ALARM_MAX {
+        cause.entry.truncate(cause.entry.floor_char_boundary(TEXT_BYTES_MAX));
+        let mut of_alarm = kept.iter().filter(|other| other.alarm == cause.alarm);
+        let has_room = if cause.entry.is_empty() {
+            of_alarm.filter(|other| other.entry.is_empty()).count() < CAUSES_PER_ALARM_MAX
+        } else {
+            of_alarm.clone().count() < ENTRIES_PER_ALARM_MAX
+                && of_alarm.all(|other| other.entry != cause.entry)
+        };
+        if has_room {
             cause.text.truncate(cause.text.floor_char_boundary(TEXT_BYTES_MAX));
             kept.push(cause);
         }
@@ -115,11 +132,19 @@ pub struct AlarmCheck {
     causes: Arc<OwnCauses>,
     id: u64,
     alarm: Alarm,
+    entry: String,
     delay: Duration,
     failing_since: Option<Instant>,
 }
 
 impl AlarmCheck {
+    /// Gives the check an alert of its own, with the label `entry`. A second lost cluster then notifies too, and each is silenced alone.
+    #[must_use]
+    pub fn for_entry(mut self, entry: &str) -> Self {
+        entry.clone_into(&mut self.entry);
+        self
+    }
+
     /// Records the present result: what is wrong, or `None`. Must be called regularly while something is wrong.
     pub fn report(&mut self, problem: Option<String>) {
         let alarm = self.alarm.name();
@@ -136,7 +161,12 @@ impl AlarmCheck {
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() < self.delay {
             // A former leader, or this process before its restart, may have raised the alarm for the same problem.
             raised.undecided.insert(self.id, self.alarm);
-        } else if raised.by_id.insert(self.id, (self.alarm, cause.clone())).is_none() {
+            return;
+        }
+        // It would keep the alerts of other entries from ending.
+        raised.undecided.remove(&self.id);
+        let reported = AlarmCause { alarm: alarm.to_owned(), text: cause.clone(), entry: self.entry.clone() };
+        if raised.by_id.insert(self.id, reported).is_none() {
             warn!(alarm, cause, "alarm raised");
             self.causes.count(self.alarm, 1);
         }

@@ -478,7 +478,10 @@ impl ClusterSession {
         if let Some(causes) = self.all_causes.lock().as_mut() {
             *causes = response.causes;
             causes.extend(
-                response.undecided_alarms.into_iter().map(|alarm| AlarmCause { alarm, text: String::new() }),
+                response
+                    .undecided_alarms
+                    .into_iter()
+                    .map(|alarm| AlarmCause { alarm, ..AlarmCause::default() }),
             );
         }
         self.freshness.note_leader(response.version, sent);
