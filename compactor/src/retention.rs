@@ -101,7 +101,7 @@ impl RetentionWorker {
             for &setting in &allowed.waiting {
                 warn!(
                     setting,
-                    "setting not applied until all running compactors, and more than half of all, have it; see norn doctor"
+                    "setting not applied until all running compactors, and more than half of all, have it; one that is gone counts for an hour"
                 );
             }
             match self.round(&seen, &allowed, fence, TimestampMs::now(), &mut alarm).await {

@@ -21,10 +21,12 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use proto::control::{NodeHealth, PeerRoundTrip};
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::bucket::fence::BucketStatus;
 use problems::{HealthProblem, LastingProblems};
 pub(crate) use records::Fitness;
 use records::FitnessRecords;
@@ -45,6 +47,11 @@ impl ClusterHealth {
     /// Returns how fit a node is to lead, this one included.
     pub(crate) fn fitness(&self, node: NodeId) -> Fitness {
         self.records.lock().fitness(node, Instant::now())
+    }
+
+    /// Returns whether this node has been refused by its bucket ever since it started. Other ingesters may have the right one.
+    pub(crate) fn has_wrong_bucket(&self) -> bool {
+        self.status.lock().has_wrong_bucket
     }
 
     /// Returns the results of the last round, for operators.
@@ -86,6 +93,7 @@ pub(crate) struct HealthWatch {
     pub(crate) host: Arc<RaftHost>,
     pub(crate) feed: Arc<ControlFeed>,
     pub(crate) health: Arc<ClusterHealth>,
+    pub(crate) bucket: watch::Receiver<BucketStatus>,
     pub(crate) metrics: HealthMetrics,
 }
 
@@ -110,7 +118,7 @@ impl HealthWatch {
             self.health.records.lock().update(self.node, own, &peers, Instant::now());
             let state = self.feed.state();
             let problems = lasting.update(problems::find(own, &peers, &state));
-            *self.health.status.lock() = to_status(own, &peers, &problems);
+            *self.health.status.lock() = to_status(own, &peers, &problems, &self.bucket.borrow());
             self.metrics.fsync.set(own.sync.as_secs_f64());
             self.metrics.fsyncs.inc_by(self.host.log_syncs() - self.metrics.fsyncs.get());
             displayed_peers = self.show_round_trips(&displayed_peers, &peers, &state);
@@ -168,6 +176,7 @@ fn to_status(
     own: NodeLatency,
     peers: &BTreeMap<NodeId, PeerLatency>,
     problems: &[HealthProblem],
+    bucket: &BucketStatus,
 ) -> NodeHealth {
     let round_trips = peers.iter().map(|(node, peer)| PeerRoundTrip {
         node: node.0,
@@ -177,5 +186,6 @@ fn to_status(
         fsync_seconds: own.sync.as_secs_f64(),
         round_trips: round_trips.collect(),
         problems: problems.iter().map(|problem| problem.text.clone()).collect(),
+        has_wrong_bucket: !bucket.has_passed && bucket.old_disks.is_none() && bucket.problem().is_some(),
     }
 }

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use crate::health::{ClusterHealth, Fitness};
-use crate::peer_status::replicas_at;
+use crate::peer_status::{fetch_status, replicas_at};
 
 /// The interval between rounds, while there is work to do and otherwise.
 const ROUND_BUSY: Duration = Duration::from_millis(100);
@@ -89,12 +89,45 @@ impl GroupMembership {
             }
             let since = *leading_since.get_or_insert_with(Instant::now);
             let members = self.group.members();
-            let step = self.next(&self.feed.state(), &members, since.elapsed() >= LEAD_MIN);
+            let choice = self.choose_step(&members, since.elapsed() >= LEAD_MIN);
+            let Some(step) = shutdown.run_until_cancelled(choice).await else { return Ok(()) };
             round = if step == MembershipStep::Rest { ROUND_QUIET } else { ROUND_BUSY };
             if let Some(Err(error)) = shutdown.run_until_cancelled(self.act(step.clone(), &members)).await {
                 debug!(group = %self.name, ?step, %error, "membership change failed; retrying");
             }
         }
+    }
+
+    /// Only a leader writes to the bucket, so having the right one counts for more than any preference.
+    async fn choose_step(&self, members: &GroupMembers, may_give_way: bool) -> MembershipStep {
+        let state = self.feed.state();
+        let needed = self.next(&state, members, false);
+        if !may_give_way {
+            return needed;
+        }
+        if needed == MembershipStep::Rest && self.health.has_wrong_bucket() {
+            for &node in members.voters.iter().filter(|node| **node != self.node) {
+                if self.may_publish(node).await {
+                    return MembershipStep::GiveWay(node);
+                }
+            }
+        }
+        match self.next(&state, members, true) {
+            MembershipStep::GiveWay(node)
+                if needed == MembershipStep::Rest && !self.may_publish(node).await =>
+            {
+                needed
+            }
+            step => step,
+        }
+    }
+
+    /// Returns whether a node answers, and reports no wrong bucket.
+    async fn may_publish(&self, node: NodeId) -> bool {
+        let state = self.feed.state();
+        let Some(address) = state.grpc_address(node) else { return false };
+        let status = fetch_status(&self.session, address).await;
+        status.is_some_and(|status| status.health.is_none_or(|health| !health.has_wrong_bucket))
     }
 
     fn next(&self, state: &ControlState, members: &GroupMembers, may_give_way: bool) -> MembershipStep {

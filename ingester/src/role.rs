@@ -374,6 +374,7 @@ impl IngesterRole {
             host: self.host.clone(),
             feed: self.control.feed.clone(),
             health: self.health.clone(),
+            bucket: self.bucket.fence.status(),
             metrics: HealthMetrics::default(),
         };
         self.context.metrics().register(|registry| health.metrics.register(registry));

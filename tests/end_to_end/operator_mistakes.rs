@@ -94,7 +94,18 @@ async fn an_ingester_with_another_bucket_is_fenced_before_the_first_block() {
     let text = fs::read_to_string(&file).expect("its configuration");
     fs::write(&file, text.replace("cluster/objects", "cluster/other")).expect("a file");
     fs::create_dir(dir.join("data/cluster/other")).expect("a directory");
-    not_ready(&start_by_hand(&cluster, dir, "ingester-1"), "the cluster uses another bucket").await;
+    cluster.kill("ingester-2").await;
+    let fenced = start_by_hand(&cluster, dir, "ingester-1");
+    not_ready(&fenced, "the cluster uses another bucket").await;
+    // The other survivor has the shorter log, so the fenced one is elected.
+    cluster.kill("ingester-0").await;
+    cluster.start_again("ingester-2").await;
+    until("a leader with the right bucket", async || {
+        let leader = cluster.control_leader("ingester-2").await;
+        if leader == "ingester-2" { Ok(()) } else { Err(leader) }
+    })
+    .await;
+    drop(fenced);
     for prefix in ["cluster/owner", "manifest", "log"] {
         assert!(!dir.join("data/cluster/other").join(prefix).exists(), "{prefix}");
     }

@@ -16,6 +16,8 @@ const UNCONFIRMED: &str = "\nThis was the last report. The alarm ends once its c
 const RENEW_EACH_MS: i64 = 30_000;
 /// How long a notice of a firing alarm is valid.
 const VALID_MS: i64 = 240_000;
+/// The same for lost redundancy. Ingesters that have all restarted take five minutes to find it again.
+const REDUNDANCY_VALID_MS: i64 = 600_000;
 /// How long a resolved alarm is still returned, so that every receiver learns of the end.
 const RESOLVED_KEPT_MS: i64 = 300_000;
 
@@ -67,11 +69,12 @@ impl ClusterAlarms {
             .retain(|_, state| state.ended_ms.is_none_or(|ended_ms| now_ms - ended_ms < RESOLVED_KEPT_MS));
         let notice = |((alarm, entry), state): (&(Alarm, String), &AlarmState)| {
             let note = if state.is_undecided { UNCONFIRMED } else { "" };
+            let valid_ms = if *alarm == Alarm::RedundancyLost { REDUNDANCY_VALID_MS } else { VALID_MS };
             let notice = alarm.notice(
                 &format!("{}{note}", state.description),
                 base_url,
                 state.starts_at_ms,
-                state.ended_ms.unwrap_or(now_ms + VALID_MS),
+                state.ended_ms.unwrap_or(now_ms + valid_ms),
             );
             AlertNotice {
                 labels: notice.labels.with_defaults(&LabelSet::from_pairs([("entry", entry)])),
