@@ -139,7 +139,7 @@ proptest! {
             let object = if in_series { &mut damaged.series_bytes } else { &mut damaged.chunks_bytes };
             *object = object.slice(..length.index(object.len()));
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         match runtime.block_on(responses(&damaged)) {
             Ok(replies) => {
                 let expected = questions().map(|(matchers, range)| scan(series, &matchers, range));

@@ -248,13 +248,13 @@ proptest! {
 
     #[test]
     fn the_parts_of_a_split_merge_hold_every_series_once(blocks in blocks(), series_max in 1..8u64) {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build();
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build();
         runtime.expect("threads can be started").block_on(check_split(blocks, series_max));
     }
 
     #[test]
     fn a_merged_block_answers_like_all_its_inputs(blocks in blocks(), level in 1..4u8, deleted in deleted()) {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build();
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build();
         runtime.expect("threads can be started").block_on(check(blocks, level, deleted));
     }
 }

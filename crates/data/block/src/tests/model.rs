@@ -58,7 +58,11 @@ fn ranges() -> impl Strategy<Value = TimeRange> {
 }
 
 fn runtime() -> tokio::runtime::Runtime {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().expect("threads can be started")
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_time()
+        .build()
+        .expect("threads can be started")
 }
 
 proptest! {
