@@ -132,6 +132,11 @@ impl GroupAlerts {
         self.held.epoch == Some(epoch)
     }
 
+    /// Returns the time without evaluations before the takeover, if it exceeds the outage tolerance.
+    pub(crate) fn find_long_gap(&self) -> Option<TimeRange> {
+        self.held.gap.filter(|gap| gap.end - gap.start > self.settings.times.outage_tolerance_ms)
+    }
+
     /// Returns the pending and firing alerts of the rule at an index.
     pub(crate) fn list_active(&self, index: usize) -> Vec<(LabelSet, RuleAlert)> {
         let Some(alerts) = self.find_rule(index).and_then(HeldRule::loaded) else {
@@ -381,8 +386,7 @@ impl GroupAlerts {
 
     /// Returns what sends the alerts beside the evaluations.
     pub(crate) fn held_notices(&self, membership: LiveMembership) -> HeldNotices {
-        let long_gap =
-            self.held.gap.filter(|gap| gap.end - gap.start > self.settings.times.outage_tolerance_ms);
+        let long_gap = self.find_long_gap();
         HeldNotices {
             notices: self.notices.clone(),
             rules: self.rule_ids.iter().map(|(index, id)| (*index, self.held.rules[id].clone())).collect(),

@@ -128,7 +128,8 @@ impl GroupEvaluator {
     /// # Errors
     /// As [`GroupAlerts::take_over`].
     pub(crate) async fn begin(&mut self, epoch: Epoch) -> Result<(), SessionError> {
-        if self.alerts.holds(epoch) {
+        let is_edited = self.alerts.holds(epoch);
+        if is_edited {
             // The group was edited, and the former worker has passed its alerts and series on.
             self.alerts.assign_ids();
         } else {
@@ -140,8 +141,10 @@ impl GroupEvaluator {
                 }
             }
         }
-        // They go on firing, and the first evaluation may be an interval away.
-        (0..self.group.rules.len()).for_each(|index| self.show_alerts(index));
+        // The first evaluation may be an interval away. Until then the alerts go on firing, unless they may be long over.
+        if is_edited || self.alerts.find_long_gap().is_none() {
+            (0..self.group.rules.len()).for_each(|index| self.show_alerts(index));
+        }
         self.alerts.expire_removed_rules();
         Ok(())
     }

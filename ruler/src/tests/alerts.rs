@@ -14,6 +14,10 @@ use crate::{RuleHealth, RulerRole};
 const ONE_ALERT: &str = "groups:\n- name: g\n  rules:\n  - alert: Down\n    expr: up == 0\n    labels: {severity: page}\n    \
                          annotations: {summary: It is down}\n";
 
+fn has_evaluated(ruler: &RulerRole) -> bool {
+    ruler.groups().iter().flat_map(|group| &group.rules).any(|rule| rule.last_evaluation_ms.is_some())
+}
+
 /// Returns when the alert of [`ONE_ALERT`] began, as its ruler knows it.
 fn active_at(ruler: &RulerRole) -> Option<i64> {
     let groups = ruler.groups();
@@ -61,7 +65,7 @@ async fn a_new_ruler_lists_the_firing_alerts_before_it_evaluates() {
     stop(first).await;
     let (second, ruler) = bench.start("r1").await;
     until(|| active_at(&ruler).is_some()).await;
-    assert_eq!(ruler.groups()[0].rules[0].last_evaluation_ms, None);
+    assert!(!has_evaluated(&ruler));
     stop(second).await;
 }
 
@@ -166,14 +170,14 @@ async fn a_stop_does_not_count_towards_for_but_a_hand_over_does() {
     pass_seconds(1).await;
     first_ruler.hand_over().await;
     stop(first).await;
-    until(|| active_at(&second_ruler).is_some()).await;
+    until(|| has_evaluated(&second_ruler)).await;
     assert_eq!(active_at(&second_ruler), Some(active_at_ms));
 
     second_ruler.hand_over().await;
     stop(second).await;
     pass_seconds(45).await;
     let (third, ruler) = bench.start("r2").await;
-    until(|| active_at(&ruler).is_some()).await;
+    until(|| has_evaluated(&ruler)).await;
     let postponed_seconds = active_at(&ruler).map(|time_ms| (time_ms - active_at_ms) / 1000);
     assert_eq!((ruler.groups()[0].rules[0].state(), postponed_seconds), ("pending", Some(45)));
     stop(third).await;
