@@ -15,7 +15,7 @@ use storage::{
 
 const CACHE_BYTES: u64 = 512 << 20;
 
-/// All shards.
+/// A view with one partition for each head. It answers fragments, and no select of its own.
 pub(crate) struct ShardedHeads(Vec<Arc<ShardEvaluator>>);
 
 struct ShardEvaluator {
