@@ -17,6 +17,8 @@ set -a
 : "${CARGO_TARGET_DIR:=$cache/norn-target}"
 # Tests of whole clusters mostly wait, so more of them run at a time than there are cores.
 : "${RUST_TEST_THREADS:=$(($(nproc) + 2))}"
+PYTHONPATH=$PWD/bench:$PWD/tests
+PYTHONDONTWRITEBYTECODE=1
 set +a
 
 norn=$CARGO_TARGET_DIR/debug/norn

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Follows the manual's procedures and runbooks with real processes, taking each file and command from its page.
 
-usage: tests/procedures.py NORN [PROCEDURE...]
+usage: PYTHONPATH=bench tests/procedures.py NORN [PROCEDURE...]
 
 The pages use fixed ports, so each procedure runs in a network namespace of its own, and all run at once. Needs ip, curl and nginx;
 the move from Prometheus also promtool, aws, and the programs in NORN_TEST_PROMETHEUS and NORN_TEST_MINIO.
@@ -15,7 +15,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 import textwrap
 import threading
 import time
@@ -25,10 +24,13 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from examples import yaml_blocks
-from tour import HUNG_SECONDS, PROCESS_ROW
+from harness.processes import Lab, Processes
+from harness.servers import HUNG_SECONDS, Servers, open_terminal
+from tour import PROCESS_ROW
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"
-SERVERS: list[subprocess.Popen[bytes]] = []
+# Those of the one procedure that this process follows.
+servers: Servers
 
 
 def section(page: str, heading: str) -> str:
@@ -69,9 +71,12 @@ def run(command: str, shown: str = "") -> str:
 
 def start(command: str) -> subprocess.Popen[bytes]:
     print(f"$ {command}", flush=True)
-    with Path("servers.log").open("a") as log:
-        SERVERS.append(subprocess.Popen(shlex.split(command), stdout=log, stderr=log))
-    return SERVERS[-1]
+    # Procedures export variables, as their pages do.
+    return servers.spawn(f"server-{len(servers.commands)}", shlex.split(command), os.environ)
+
+
+def read_logs() -> str:
+    return servers.read_logs()
 
 
 def stop(server: subprocess.Popen[bytes]) -> None:
@@ -142,13 +147,13 @@ def lose_nodes() -> None:
     # All three shards have a leader and three live replicas.
     settled = r"\A(?!.*(dead|none))(.*?settled){3}"
     start("norn cluster")
-    until("the cluster", lambda: "ready in" in Path("servers.log").read_text())
+    until("the cluster", lambda: "ready in" in read_logs())
     run("norn query 'count(up)'", r"\{\} +\d")
     run_runbooks()
     Path("prometheus.yml").symlink_to("data/cluster/prometheus.yml")
 
     members, shards = commands("operations/a-node-dies.md", "Look")
-    os.kill(int(dict(PROCESS_ROW.findall(Path("servers.log").read_text()))["ingester-1"]), signal.SIGKILL)
+    os.kill(int(dict(PROCESS_ROW.findall(read_logs()))["ingester-1"]), signal.SIGKILL)
     run(members, r"ingester-1 [^\n]*dead")
     run(shards, r"\A(?!.*none).*degraded")
     run("norn query 'count(up)'", r"\{\} +\d")
@@ -371,15 +376,15 @@ def move_from_prometheus() -> None:
     doctor, copy, recover, cluster, shards = commands("operations/from-one-process.md", "Move the data")
     run(doctor)
     stop(server)
-    assert "logs shipped before the stop" in Path("servers.log").read_text()
+    assert "logs shipped before the stop" in read_logs()
     run(copy.replace("data/objects", "norn-data/objects") + " --endpoint-url=http://127.0.0.1:9000")
     run(recover)
     # Only the bucket can answer from here on.
     shutil.rmtree("norn-data")
     start(cluster.replace("prometheus.yml", "norn.yml") + " --web.listen-address=127.0.0.1:9190")
     run(shards, r"\A[^\n]*\n([^\n]*, [^\n]*, [^\n]*settled[^\n]*\n)+\Z")
-    until("the cluster", lambda: Path("servers.log").read_text().count("ready in") == 2)
-    os.kill(int(dict(PROCESS_ROW.findall(Path("servers.log").read_text()))["ingester-0"]), signal.SIGKILL)
+    until("the cluster", lambda: read_logs().count("ready in") == 2)
+    os.kill(int(dict(PROCESS_ROW.findall(read_logs()))["ingester-0"]), signal.SIGKILL)
     run(shards, r"\A(?!.*none).*degraded")
     # In the last seconds, the cluster has only what it scraped and recorded itself.
     run(f"{compare} --range=8s --history=1h", all_same)
@@ -392,32 +397,26 @@ PROCEDURES = {
 }
 
 
-def follow(name: str) -> None:
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    with tempfile.TemporaryDirectory() as home:
-        Path(home, "norn").symlink_to(Path(sys.argv[1]).resolve(strict=True))
-        os.environ["PATH"] = f"{home}:{os.environ['PATH']}"
-        os.chdir(home)
-        Path("servers.log").touch()
-        try:
-            PROCEDURES[name]()
-        except BaseException:
-            print(*Path("servers.log").read_text().splitlines()[-40:], sep="\n")
-            raise
-        finally:
-            for server in SERVERS:
-                stop(server)
+def follow(procedure: Callable[[], None]) -> None:
+    global servers
+    with open_terminal(sys.argv[1]) as servers:
+        procedure()
 
 
 def main() -> None:
-    if sys.argv[2:3] == ["--isolated"]:
-        return follow(sys.argv[3])
     names = sys.argv[2:] or list(PROCEDURES)
     if len(sys.argv) < 2 or not PROCEDURES.keys() >= set(names):
         raise SystemExit(__doc__)
-    isolated = ["unshare", "--map-root-user", "--net", sys.executable, *sys.argv[:2], "--isolated"]
-    running = {name: subprocess.Popen([*isolated, name]) for name in names}
-    failed = [name for name, process in running.items() if process.wait()]
+    if len(names) == 1:
+        return follow(PROCEDURES[names[0]])
+    with Lab() as lab:
+        procedures = Processes(lab, "procedures")
+        # Each stops its own servers.
+        lab.callback(procedures.stop, how=signal.SIGTERM)
+        for name in names:
+            procedures.spawn(name, [sys.executable, *sys.argv[:2], name])
+        failed = [name for name in names if procedures.running[name].wait()]
+        print(*map(procedures.log, failed or names), sep="\n")
     if failed:
         raise SystemExit(f"the manual cannot be followed: {', '.join(failed)}")
 

@@ -10,14 +10,13 @@ A RELEASE is a folder with the data directories standalone.tar.zst and cluster.t
 cluster.json list the parameters of queries, each with the `data` that the release answered.
 
 A stored cluster has fixed ports, so `opens` and `lists` run in namespaces of their own. They need ip, tar and zstd.
+All commands need PYTHONPATH=bench.
 """
 
 import json
-import os
 import re
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.error
 import urllib.parse
@@ -26,10 +25,12 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+from harness.processes import Lab
+from harness.servers import HUNG_SECONDS, Servers, isolate
+
 ADDRESS = "127.0.0.1:9090"
 # The stored clusters were bootstrapped with this port.
 BASE_PORT = 20020
-HUNG_SECONDS = 180
 FLAGS = [
     "--config.file=still.yml",
     "--storage.tsdb.retention.time=100y",
@@ -44,15 +45,14 @@ class NoAnswer(Exception):
     """The server has ended, hangs, or refuses a request."""
 
 
-def start_server(norn: Path, command: str, home: Path) -> subprocess.Popen[bytes]:
-    (home / "still.yml").write_text("global: {external_labels: {cluster: fixture}}\n")
+def start_server(norn: Path, command: str, servers: Servers) -> subprocess.Popen[bytes]:
+    servers.file("still.yml", "global: {external_labels: {cluster: fixture}}\n")
     flags = [*FLAGS, f"--data.dir={command}"]
     if command == "cluster":
         flags.append(f"--cluster.base-port={BASE_PORT}")
-    if (home / "alertmanager.yml").exists():
+    if (servers.home / "alertmanager.yml").exists():
         flags.append("--alertmanager.config-file=alertmanager.yml")
-    with (home / "log").open("w") as log:
-        return subprocess.Popen([norn, command, *flags], cwd=home, stdout=log, stderr=log)
+    return servers.spawn("norn", [norn, command, *flags])
 
 
 def fetch_body(server: subprocess.Popen[bytes], path: str) -> bytes:
@@ -88,9 +88,10 @@ def sort_result(data: dict[str, Any]) -> tuple[str, list[Any]]:
 def find_differences(norn: Path, release: Path, command: str) -> list[str]:
     queries = json.loads((release / f"{command}.json").read_text())
     differences = []
-    with tempfile.TemporaryDirectory() as home:
-        subprocess.run(["tar", "--zstd", "--no-same-owner", "-xf", release / f"{command}.tar.zst", "-C", home], check=True)
-        server = start_server(norn, command, Path(home))
+    with Lab() as lab:
+        servers = Servers(lab)
+        subprocess.run(["tar", "--zstd", "--no-same-owner", "-xf", release / f"{command}.tar.zst", "-C", lab.home], check=True)
+        server = start_server(norn, command, servers)
         try:
             fetch_body(server, "/-/ready")
             for parameters in queries:
@@ -99,10 +100,9 @@ def find_differences(norn: Path, release: Path, command: str) -> list[str]:
                 if actual != expected:
                     differences.append(f"{parameters}\n  then: {expected!s:.300}\n  now:  {actual!s:.300}")
         except NoAnswer as error:
-            differences.append(f"{error}; its log ends with:\n{Path(home, 'log').read_text()[-2000:]}")
+            differences.append(f"{error}; its log ends with:\n{servers.log('norn')[-2000:]}")
         finally:
-            server.terminate()
-            server.wait(HUNG_SECONDS)
+            servers.interrupt()
     return differences
 
 
@@ -129,19 +129,17 @@ def check_long_lists(norn: Path) -> None:
     targets = [f"127.0.0.1:{port}" for port in range(1000, 16_000)]
     group = {"targets": targets, "labels": {"__meta_note": "x" * 1000}}
     job = {"job_name": "pods", "static_configs": [group], "relabel_configs": [{"action": "drop"}]}
-    with tempfile.TemporaryDirectory() as home:
-        Path(home, "meminfo").write_text(f"MemTotal: {512 << 10} kB\n")
-        subprocess.run(["mount", "--bind", f"{home}/meminfo", "/proc/meminfo"], check=True)
-        Path(home, "prometheus.yml").write_text(json.dumps({"scrape_configs": [job]}))
-        Path(home, "routes.yml").write_text("{route: {receiver: none}, receivers: [{name: none}]}")
+    with Lab() as lab:
+        servers = Servers(lab)
+        subprocess.run(["mount", "--bind", servers.file("meminfo", f"MemTotal: {512 << 10} kB\n"), "/proc/meminfo"], check=True)
+        servers.file("prometheus.yml", {"scrape_configs": [job]})
+        servers.file("routes.yml", "{route: {receiver: none}, receivers: [{name: none}]}")
         flags = ["--config.file=prometheus.yml", "--alertmanager.config-file=routes.yml", f"--web.listen-address={ADDRESS}"]
-        with subprocess.Popen([norn, "standalone", "--log.level=error", *flags], cwd=home) as server:
-            try:
-                fetch_body(server, "/-/ready")
-                wait_for_list(server, "/api/v1/targets?state=dropped&scrapePool=pods", b'"__meta_note"', len(targets))
-                check_readers_of_alerts(server)
-            finally:
-                server.kill()
+        server = servers.spawn("norn", [norn, "standalone", "--log.level=error", *flags])
+        lab.callback(lambda: print(servers.log("norn"), end=""))
+        fetch_body(server, "/-/ready")
+        wait_for_list(server, "/api/v1/targets?state=dropped&scrapePool=pods", b'"__meta_note"', len(targets))
+        check_readers_of_alerts(server)
     print("long lists are served whole")
 
 
@@ -184,11 +182,9 @@ def list_routes(url: str) -> set[str]:
 
 def main() -> None:
     match sys.argv[1:]:
-        case ["opens" | "lists", norn, *releases, "--isolated"]:
-            subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-            open_releases(Path(norn).resolve(strict=True), [Path(release) for release in releases])
-        case ["opens", _, _, *_] | ["lists", _]:
-            os.execvp("unshare", ["unshare", "--map-root-user", "--net", "--mount", sys.executable, *sys.argv, "--isolated"])
+        case ["opens", norn, _, *_] | ["lists", norn]:
+            isolate()
+            open_releases(Path(norn).resolve(strict=True), [Path(release) for release in sys.argv[3:]])
         case ["flags", norn]:
             print("\n".join(sorted(list_flags(norn, []))))
         case ["routes", url]:

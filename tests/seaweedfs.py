@@ -3,7 +3,6 @@
 usage: PYTHONPATH=bench python3 tests/seaweedfs.py NORN WEED
 """
 
-import contextlib
 import json
 import os
 import shutil
@@ -11,66 +10,46 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from harness import client
+from harness.processes import Lab
+from harness.servers import Servers, choose_host
 
-HOST = f"127.79.{os.getpid() >> 8 & 255}.{os.getpid() & 255 or 1}"
+HOST = choose_host()
 S3 = f"{HOST}:18333"
 URL = f"http://{HOST}:19090"
-ENVIRONMENT = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true"}
 BUCKET = "--objstore.config-file=bucket.yml"
 HOURS = 36
-# A condition that does not hold by then never will.
-HANG_SECONDS = 300
 
 
-@contextlib.contextmanager
-def running(log_name: str, *command: str) -> Iterator[None]:
-    with open(log_name, "w") as log, subprocess.Popen(command, env=ENVIRONMENT, stdout=log, stderr=log) as process:
-        try:
-            yield
-        finally:
-            process.terminate()
-
-
-def run(*command: str) -> bool:
-    return subprocess.run(command, env=ENVIRONMENT, check=False).returncode == 0
-
-
-def until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + HANG_SECONDS
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError):
-            if holds():
-                return
-        time.sleep(0.5)
-    sys.exit(f"waited in vain for {what}; the logs are in {os.getcwd()}")
+def run(servers: Servers, *command: str) -> bool:
+    return subprocess.run(command, env=servers.variables, timeout=servers.wait_seconds_max, check=False).returncode == 0
 
 
 def has_merged() -> bool:
     return client.metric(URL, "norn_compactor_merge_jobs_done_total") > 0
 
 
-def check(norn: str) -> None:
+def check(servers: Servers, norn: str) -> None:
     server = [norn, "standalone", BUCKET, "--config.file=norn.yml", f"--web.listen-address={HOST}:19090"]
     server.append("--storage.log-shipping-interval=1s")
-    assert run(norn, "doctor", BUCKET, "--config.file=norn.yml")
+    assert run(servers, norn, "doctor", BUCKET, "--config.file=norn.yml")
     now = int(time.time())
     samples = [[second, str(second % 1000)] for second in range(now - HOURS * 3600, now, 60)]
     points = [{"timeUnixNano": f"{second}000000000", "asInt": value} for second, value in samples]
     export = {"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "stored", "gauge": {"dataPoints": points}}]}]}]}
-    with running("first.log", *server, "--data.dir=first"):
-        until("Norn", lambda: client.get(f"{URL}/-/ready"))
-        client.get(f"{URL}/v1/metrics", json.dumps(export).encode(), {"Content-Type": "application/json"})
-        until("a merge", has_merged)
-    assert "lacks a capability" not in Path("first.log").read_text()
-    assert run(norn, "bucket", "verify", "--all", BUCKET)
-    assert run(norn, "recover", "bucket", BUCKET, "--yes")
-    with running("second.log", *server, "--data.dir=second"):
-        until("the recovery", lambda: client.get(f"{URL}/-/ready"))
-        assert client.ask(URL, "query", query=f"stored[{HOURS + 1}h]")["result"][0]["values"] == samples
+    servers.spawn("first", [*server, "--data.dir=first"])
+    servers.wait("Norn", lambda: client.get(f"{URL}/-/ready"))
+    client.get(f"{URL}/v1/metrics", json.dumps(export).encode(), {"Content-Type": "application/json"})
+    servers.wait("a merge", has_merged)
+    servers.interrupt("first")
+    assert "lacks a capability" not in servers.log("first")
+    assert run(servers, norn, "bucket", "verify", "--all", BUCKET)
+    assert run(servers, norn, "recover", "bucket", BUCKET, "--yes")
+    servers.spawn("second", [*server, "--data.dir=second"])
+    servers.wait("the recovery", lambda: client.get(f"{URL}/-/ready"))
+    assert client.ask(URL, "query", query=f"stored[{HOURS + 1}h]")["result"][0]["values"] == samples
     print(f"all {len(samples)} samples came back from SeaweedFS")
 
 
@@ -97,9 +76,11 @@ def main() -> None:
     ]
     flags += ["-s3", "-s3.port=18333", "-s3.config=s3.json", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"]
     signed = ["curl", "-sf", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", "norn:norn-secret"]
-    with running("weed.log", weed, "server", *flags):
-        until("the bucket", lambda: run(*signed, "-X", "PUT", f"http://{S3}/norn"))
-        check(norn)
+    with Lab(home=Path(directory), poll_seconds=0.5) as lab:
+        servers = Servers(lab)
+        servers.spawn("weed", [weed, "server", *flags])
+        servers.wait("the bucket", lambda: run(servers, *signed, "-X", "PUT", f"http://{S3}/norn"))
+        check(servers, norn)
     shutil.rmtree(directory)
 
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Follows docs/operations/standby.md with two servers behind nginx, taking the values and commands from the page.
 
-usage: tests/standby.py NORN
+usage: PYTHONPATH=bench tests/standby.py NORN
 
 A client certificate expires, east dies and is recovered from its bucket, and work returns to it. Both must then have equal
 samples, no counter may have a reset, and each alert must have paged once. Needs ip, curl, nginx, openssl and PyYAML.
@@ -23,8 +23,8 @@ from urllib.request import Request, urlopen
 
 import yaml
 from examples import yaml_blocks
-from procedures import PROCEDURES, commands, follow, run, section, start, until
-from tour import HUNG_SECONDS
+from harness.servers import HUNG_SECONDS
+from procedures import commands, follow, read_logs, run, section, start, until
 
 PAGE = "operations/standby.md"
 RETURN = "Bring east back as the standby"
@@ -219,7 +219,7 @@ def expire_certificate(east: Region, west: Region) -> None:
         lambda: all(one.call("/api/v1/status/blocks")["data"]["blocks"] for one in (east, west)),
     )
     east.issue_certificate(days=0)
-    until("a refusal by nginx", lambda: "400 The SSL certificate error" in Path("servers.log").read_text())
+    until("a refusal by nginx", lambda: "400 The SSL certificate error" in read_logs())
     # These stand for the pods that came and went during a long outage.
     points = [make_point(time.time() - 6 * 3600, namespace="shop", pod=str(pod)) for pod in range(4 * SERIES_LIMIT)]
     east.push({"name": "dead", "gauge": {"dataPoints": points}})
@@ -293,10 +293,6 @@ def run_drill() -> None:
 
 
 if __name__ == "__main__":
-    if sys.argv[2:] == ["--isolated"]:
-        PROCEDURES["standby"] = run_drill
-        follow("standby")
-    elif len(sys.argv) == 2:
-        os.execvp("unshare", ["unshare", "--map-root-user", "--net", sys.executable, "-B", *sys.argv, "--isolated"])
-    else:
+    if len(sys.argv) != 2:
         raise SystemExit(__doc__)
+    follow(run_drill)

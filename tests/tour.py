@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the commands of docs/getting-started.md in their order, and compares what they print with the page.
 
-usage: tests/tour.py NORN
+usage: PYTHONPATH=bench tests/tour.py NORN
 
 The page uses fixed ports, so this runs in a network namespace of its own. Needs ip, curl and prometheus-node-exporter.
 """
@@ -12,13 +12,13 @@ import shlex
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from harness.servers import HUNG_SECONDS, Servers, open_terminal
+
 PAGE = Path(__file__).resolve().parent.parent / "docs/getting-started.md"
-HUNG_SECONDS = 180
 PROCESS_ROW = re.compile(r"^\w+ +([\w-]+) +(\d+) .*norn\.log$", re.MULTILINE)
 
 
@@ -48,21 +48,16 @@ def wait_for(shown: str, look: Callable[[], tuple[bool, str]]) -> str:
 
 
 class Tour:
-    def __init__(self) -> None:
-        self.server: subprocess.Popen[bytes] | None = None
+    def __init__(self, servers: Servers) -> None:
+        self.servers = servers
         self.real_pids: dict[str, str] = {}
 
-    def stop_server(self) -> None:
-        if self.server:
-            self.server.send_signal(signal.SIGINT)
-            self.server.wait(HUNG_SECONDS)
-
     def start_server(self, command: str, shown: str) -> None:
-        self.stop_server()
-        log = Path("server.log")
-        with log.open("w") as output:
-            server = self.server = subprocess.Popen(shlex.split(command), stdout=output, stderr=output)
-        pids = dict(PROCESS_ROW.findall(wait_for(shown, lambda: (server.poll() is None, log.read_text()))))
+        if "norn" in self.servers.running:
+            self.servers.interrupt("norn")
+        self.servers.file("norn.log", "")
+        server = self.servers.spawn("norn", shlex.split(command))
+        pids = dict(PROCESS_ROW.findall(wait_for(shown, lambda: (server.poll() is None, self.servers.log("norn")))))
         self.real_pids = {pid: pids[name] for name, pid in PROCESS_ROW.findall(shown)}
 
     def step(self, command: str, shown: str) -> None:
@@ -79,30 +74,17 @@ class Tour:
             wait_for(shown, run)
 
 
-def follow(page: str) -> None:
-    Path("prometheus.yml").write_text(page.split("```yaml\n")[1].split("```")[0])
-    exporter = subprocess.Popen(["prometheus-node-exporter", "--web.listen-address=127.0.0.1:9100"], stderr=subprocess.DEVNULL)
-    tour = Tour()
-    try:
+def main() -> None:
+    if len(sys.argv) != 2:
+        raise SystemExit(__doc__)
+    page = PAGE.read_text()
+    with open_terminal(sys.argv[1]) as servers:
+        servers.file("prometheus.yml", page.split("```yaml\n")[1].split("```")[0])
+        servers.spawn("exporter", ["prometheus-node-exporter", "--web.listen-address=127.0.0.1:9100"])
+        tour = Tour(servers)
         for command, shown in steps(page):
             tour.step(command, shown)
-        assert tour.server, "the page starts a server"
-    finally:
-        exporter.kill()
-        tour.stop_server()
-
-
-def main() -> None:
-    if len(sys.argv) == 2:
-        os.execvp("unshare", ["unshare", "--map-root-user", "--net", sys.executable, *sys.argv, "--isolated"])
-    if sys.argv[2:] != ["--isolated"]:
-        raise SystemExit(__doc__)
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    with tempfile.TemporaryDirectory() as home:
-        Path(home, "norn").symlink_to(Path(sys.argv[1]).resolve(strict=True))
-        os.environ["PATH"] = f"{home}:{os.environ['PATH']}"
-        os.chdir(home)
-        follow(PAGE.read_text())
+        assert "norn" in servers.running, "the page starts a server"
 
 
 if __name__ == "__main__":

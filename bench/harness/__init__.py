@@ -1,7 +1,8 @@
-"""What all benchmarks share. It needs Linux, and only Python's own library.
+"""What the benchmarks and the tests in Python share. It needs Linux, and only Python's own library.
 
 command     the usual flags, and tables in Markdown
 processes   a directory and ports for one measurement; starting, waiting, processor time and memory
+servers     the processes of a test, MinIO among them, and a network of its own
 systems     Norn standalone and the peers
 cluster     a Norn cluster of any size
 usage       processor time and memory of each role, over time

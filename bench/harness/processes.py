@@ -1,4 +1,4 @@
-"""The directory, the ports and the processes of a measurement. Only processes that were started here are ever stopped."""
+"""The directory, the ports and the processes of a measurement or a test. Only processes that were started here are ever stopped."""
 
 import json
 import os
@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+FIRST_PORT = 19000
 PORTS_MAX = 1000
 WAIT_SECONDS_MAX = 900
 STOP_SECONDS_MAX = 120
@@ -23,7 +24,7 @@ SETTLED_CORES_PER_PROCESS = 0.03
 class Lab(ExitStack):
     """When its `with` ends, all processes are killed, and the directory is removed unless it was given."""
 
-    def __init__(self, port: int, home: Path | None = None, poll_seconds: float = POLL_SECONDS) -> None:
+    def __init__(self, port: int = FIRST_PORT, home: Path | None = None, poll_seconds: float = POLL_SECONDS) -> None:
         super().__init__()
         self.poll_seconds = poll_seconds
         self.home = home.resolve() if home else Path(self.enter_context(tempfile.TemporaryDirectory(prefix="norn-bench-")))
@@ -62,6 +63,9 @@ class Processes:
         self.home.mkdir(parents=True, exist_ok=True)
         self.commands: dict[str, list[str]] = {}
         self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self.variables = dict(os.environ)
+        self.working_directory: Path | None = None
+        self.wait_seconds_max = WAIT_SECONDS_MAX
         lab.callback(self.stop)
 
     def file(self, name: str, content: object) -> Path:
@@ -72,11 +76,16 @@ class Processes:
     def log(self, name: str) -> str:
         return (self.home / f"{name}.log").read_text(errors="replace")
 
-    def spawn(self, name: str, command: Sequence[object], environment: Mapping[str, str] | None = None) -> None:
+    def spawn(
+        self, name: str, command: Sequence[object], environment: Mapping[str, str] | None = None
+    ) -> subprocess.Popen[bytes]:
         self.commands[name] = list(map(str, command))
-        variables = {**os.environ, **(environment or {})}
+        variables = {**self.variables, **(environment or {})}
         with (self.home / f"{name}.log").open("a") as log:
-            self.running[name] = subprocess.Popen(self.commands[name], env=variables, stdout=log, stderr=log)
+            self.running[name] = subprocess.Popen(
+                self.commands[name], cwd=self.working_directory, env=variables, stdout=log, stderr=log
+            )
+        return self.running[name]
 
     def stop(self, *names: str, how: signal.Signals = signal.SIGKILL) -> None:
         processes = [self.running.pop(name) for name in names or list(self.running)]
@@ -96,7 +105,7 @@ class Processes:
 
     def wait(self, what: str, is_done: Callable[[], object]) -> None:
         """Waits for a condition, which does not hold while it raises an OSError. Fails as soon as a process exits."""
-        deadline = time.monotonic() + WAIT_SECONDS_MAX
+        deadline = time.monotonic() + self.wait_seconds_max
         last_error = ""
         while time.monotonic() < deadline:
             self.check_running()
@@ -106,7 +115,7 @@ class Processes:
             except OSError as error:
                 last_error = str(error)
             time.sleep(self.lab.poll_seconds)
-        sys.exit(f"{self.name}: waited {WAIT_SECONDS_MAX} s for {what}. {last_error}")
+        sys.exit(f"{self.name}: waited {self.wait_seconds_max} s for {what}. {last_error}")
 
     def pids(self, *names: str) -> list[int]:
         return [self.running[name].pid for name in names or self.running]

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from harness import client, wire
 
-from .processes import ENVIRONMENT, HOOK_PORT, INGESTERS, BrokenPromise, Cluster
+from .processes import HOOK_PORT, INGESTERS, BrokenPromise, Cluster
 
 REQUEST_TIMEOUT_SECONDS = 30
 # A stored batch is read back together with those of the same remainder.
@@ -260,7 +260,13 @@ def backfill_widely(accident: Accident) -> None:
         try:
             timeout = REQUEST_TIMEOUT_SECONDS
             done = subprocess.run(
-                command, cwd=cluster.directory, env=ENVIRONMENT, stdout=log, stderr=log, timeout=timeout, check=False
+                command,
+                cwd=cluster.directory,
+                env=cluster.servers.variables,
+                stdout=log,
+                stderr=log,
+                timeout=timeout,
+                check=False,
             )
             accident.statuses[200 if done.returncode == 0 else 500] += 1
         except subprocess.TimeoutExpired:

@@ -15,6 +15,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness import client
+from harness.processes import Lab
+from harness.servers import MINIO_PASSWORD, MINIO_USER, Servers, choose_host
 
 INGESTERS = ["ingester-0", "ingester-1", "ingester-2"]
 OTHERS = ["querier", "gateway", "compactor", "scraper", "ruler", "alertmanager"]
@@ -26,7 +28,6 @@ FIRST_PORT = 19000
 BUCKET_PORT = 19100
 HOOK_PORT = 19102
 GLOBAL_PORT = 19103
-ENVIRONMENT = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true"}
 
 
 class BrokenPromise(Exception):
@@ -45,7 +46,8 @@ class Cluster:
         self.directory = directory
         self.limit_mib = limit_mib
         self.block_duration = block_duration
-        self.host = f"127.77.{os.getpid() >> 8 & 255}.{os.getpid() & 255 or 1}"
+        self.host = choose_host()
+        self.servers = Servers(Lab(home=directory))
         self.running: dict[str, Process] = {}
         self.peak_percent: dict[str, int] = {}
         self.failures: list[str] = []
@@ -54,11 +56,11 @@ class Cluster:
         self.exposed = b""
         self.set_discovered([])
         self.discovery_interval = "2s"
-        self.environment = dict(ENVIRONMENT)
         # Whether the querier also serves the APIs that are off by default.
         self.has_all_routes = False
         self.lock = threading.Lock()
-        self.bucket = self.start_bucket()
+        (directory / "bucket/norn").mkdir(parents=True)
+        self.bucket = self.servers.start_minio("bucket", f"{self.host}:{BUCKET_PORT}")
         threading.Thread(target=self.watch, daemon=True).start()
 
     def address(self, name: str, offset: int) -> str:
@@ -72,14 +74,6 @@ class Cluster:
         (self.directory / "targets.new").write_text(json.dumps(groups))
         (self.directory / "targets.new").replace(self.directory / "targets.json")
 
-    def start_bucket(self) -> subprocess.Popen[bytes]:
-        (self.directory / "bucket/norn").mkdir(parents=True)
-        command = [os.environ["NORN_TEST_MINIO"], "server", "bucket", f"--address={self.host}:{BUCKET_PORT}"]
-        environment = {"MINIO_ROOT_USER": "norn", "MINIO_ROOT_PASSWORD": "norn-secret", "MINIO_BROWSER": "off"}
-        environment |= {"MINIO_UPDATE": "off", "HOME": str(self.directory)}
-        with (self.directory / "bucket.log").open("w") as log:
-            return subprocess.Popen(command, cwd=self.directory, env=environment, stdout=log, stderr=log)
-
     def configure(self, name: str) -> None:
         hook = f"{self.host}:{HOOK_PORT}"
         listeners = {f"{kind}_listen_address": self.address(name, n) for n, kind in enumerate(["grpc", "http", "otlp"])}
@@ -88,7 +82,7 @@ class Cluster:
             "cluster": {"shards": SHARDS, "ingesters": [{"name": one, "address": self.address(one, 0)} for one in INGESTERS]},
             "node": {"name": name, "zone": name, **listeners},
             "storage": {"path": name, "block_duration": self.block_duration},
-            "objstore": {"type": "S3", "config": {**bucket, "access_key": "norn", "secret_key": "norn-secret"}},
+            "objstore": {"type": "S3", "config": {**bucket, "access_key": MINIO_USER, "secret_key": MINIO_PASSWORD}},
         }
         if name == "alertmanager":
             norn["alertmanager"] = {"config_file": "routing.yml"}
@@ -124,9 +118,8 @@ class Cluster:
                 "--web.enable-lifecycle",
                 "--enable-feature=query-cost",
             ]
-        with self.lock, (self.directory / f"{name}.log").open("a") as log:
-            child = subprocess.Popen(command, cwd=self.directory, env=self.environment, stdout=log, stderr=log)
-            self.running[name] = Process(child, self.limit_mib)
+        with self.lock:
+            self.running[name] = Process(self.servers.spawn(name, command), self.limit_mib)
 
     def start_all(self) -> None:
         self.until("the bucket", lambda: client.get(f"http://{self.host}:{BUCKET_PORT}/minio/health/cluster") is not None)
@@ -149,8 +142,7 @@ class Cluster:
         with self.lock:
             process = self.running.pop(name, None)
         if process:
-            process.child.kill()
-            process.child.wait()
+            self.servers.stop(name)
 
     def pause_bucket(self) -> None:
         self.bucket.send_signal(signal.SIGSTOP)
@@ -161,8 +153,7 @@ class Cluster:
     def close(self) -> None:
         for name in list(self.running):
             self.kill(name)
-        self.bucket.kill()
-        self.bucket.wait()
+        self.servers.lab.close()
         for group in self.groups:
             group.rmdir()
 

@@ -152,7 +152,7 @@ def main() -> None:
     norn = parser.parse_args().norn.resolve()
     directory = Path(tempfile.mkdtemp(prefix="overload-routes-"))
     cluster = Cluster(norn, directory, LIMIT_MIB, "2h")
-    cluster.environment |= ALLOCATOR
+    cluster.servers.variables |= ALLOCATOR
     cluster.has_all_routes = True
     bystander = Bystander(cluster)
     # Frequent evaluations would reserve memory during most requests, and hide what these take.

@@ -23,6 +23,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from harness import client
+from harness.processes import Lab
+from harness.servers import choose_host
 
 from . import pki, table
 from .cluster import HUBS, INGESTERS, MEMBERS, NEWCOMER, Cluster
@@ -147,8 +149,16 @@ def fill_and_free(cluster: Cluster) -> None:
             file.write(bytes(shutil.disk_usage(cluster.volume()).free))
         return not any(client.metric(cluster.url(name), "norn_ingester_block_cut_failures_total") for name in INGESTERS)
 
+    def pause_compactor() -> list[object]:
+        cluster.running["compactor"].send_signal(signal.SIGSTOP)
+        blocks = client.ask(cluster.url("querier"), "status/blocks")["blocks"]
+        # The inputs of a recent merge would make room in the ordinary way.
+        if undeleted := [block for block in blocks if block.get("tombstoned")]:
+            cluster.running["compactor"].send_signal(signal.SIGCONT)
+        return undeleted
+
     # Otherwise retention would remove the history before the bucket is full.
-    cluster.running["compactor"].send_signal(signal.SIGSTOP)
+    until_none(cluster, "the compactor is paused with nothing to delete", pause_compactor)
     store_history(cluster)
     ballast = cluster.volume() / "ballast"
     filled_ms = time.time() * 1000
@@ -168,7 +178,7 @@ def push(cluster: Cluster, stop: threading.Event) -> int:
 
 
 def start(cluster: Cluster) -> None:
-    cluster.start_minio()
+    cluster.start_bucket()
     until_none(cluster, "MinIO runs", lambda: client.get(f"http://{cluster.host}:{MINIO_PORT}/minio/health/cluster"))
     for generation in pki.GENERATIONS:
         pki.create(generation, cluster.host)
@@ -220,9 +230,8 @@ def main() -> None:
     directory = tempfile.mkdtemp(prefix="norn-rotation-")
     print(directory, flush=True)
     os.chdir(directory)
-    peers = Peers(f"127.78.{os.getpid() >> 8 & 255}.{os.getpid() & 255 or 1}")
-    with contextlib.closing(Cluster(norn, peers)) as cluster:
-        run(cluster)
+    with Lab(home=Path(directory)) as lab:
+        run(Cluster(lab, norn, Peers(choose_host())))
     shutil.rmtree(directory)
 
 

@@ -9,6 +9,9 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
+from harness.processes import Lab
+from harness.servers import Servers
+
 from . import pki, table
 from .peers import BUCKET_PORT, MAIL_PORT, MINIO_PORT, PEER_PORT, Peers
 from .table import SERVER_TLS, TLS, Tree
@@ -37,12 +40,12 @@ def write(path: Path | str, content: object) -> None:
     Path(path).write_text(content if isinstance(content, str) else json.dumps(content))
 
 
-class Cluster:
-    def __init__(self, norn: Path, peers: Peers) -> None:
+class Cluster(Servers):
+    def __init__(self, lab: Lab, norn: Path, peers: Peers) -> None:
+        super().__init__(lab)
         self.norn = norn
         self.peers = peers
         self.host = peers.host
-        self.running: dict[str, subprocess.Popen[bytes]] = {}
         self.rows = set(INGESTERS)
         # Access key, secret key and session token, by ingester and generation.
         self.keys: dict[tuple[str, str], list[str]] = {}
@@ -56,22 +59,12 @@ class Cluster:
     def peer_url(self, row: str) -> str:
         return f"https://{self.host}:{PEER_PORT}/{row}"
 
-    def spawn(self, name: str, command: list[str], variables: dict[str, str]) -> None:
-        environment = {"PATH": os.environ["PATH"], "HOME": os.getcwd(), "AWS_EC2_METADATA_DISABLED": "true", **variables}
-        with open(f"{name}.log", "w") as log:
-            self.running[name] = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
-
-    def start_minio(self) -> None:
+    def start_bucket(self) -> None:
         """Starts MinIO on a small volume of its own."""
         script = 'mkdir volume && mount -t tmpfs -o size=128m none volume && mkdir -p volume/data/norn && exec "$@"'
-        server = [os.environ["NORN_TEST_MINIO"], "server", "volume/data", f"--address={self.host}:{MINIO_PORT}"]
-        variables = {
-            "MINIO_ROOT_USER": "norn",
-            "MINIO_ROOT_PASSWORD": "norn-secret",
-            "MINIO_BROWSER": "off",
-            "MINIO_UPDATE": "off",
-        }
-        self.spawn("minio", ["unshare", "--map-root-user", "--mount", "sh", "-c", script, "sh", *server], variables)
+        self.start_minio(
+            "volume/data", f"{self.host}:{MINIO_PORT}", ["unshare", "--map-root-user", "--mount", "sh", "-c", script, "sh"]
+        )
 
     def volume(self) -> Path:
         return Path(f"/proc/{self.running['minio'].pid}/cwd/volume")
@@ -167,7 +160,7 @@ class Cluster:
 
     def start_standalone(self) -> None:
         flags = ["--config.file=standalone.yml", f"--web.listen-address={self.address(STANDALONE)}"]
-        self.spawn(STANDALONE, [str(self.norn), "standalone", *flags], {})
+        self.spawn(STANDALONE, [str(self.norn), "standalone", *flags])
 
     def start_member(self, name: str) -> None:
         role = name.split("-")[0]
@@ -198,9 +191,4 @@ class Cluster:
         for name in HUBS:
             node = {"name": name, "http_listen_address": self.address(name), "grpc_listen_address": self.address(name, 0)}
             write(f"{name}.yml", {"norn": {"node": node, "access_file": "access.yml", "global": {name.split("-")[1]: [entry]}}})
-            self.spawn(name, [str(self.norn), "querier", f"--config.file={name}.yml", "--web.config.file=web.yml"], {})
-
-    def close(self) -> None:
-        for process in self.running.values():
-            process.kill()
-            process.wait()
+            self.spawn(name, [str(self.norn), "querier", f"--config.file={name}.yml", "--web.config.file=web.yml"])
