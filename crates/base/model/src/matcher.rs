@@ -112,6 +112,15 @@ impl Matcher {
         self.matches("")
     }
 
+    /// Returns the outcome for a series that has the label, if its value does not matter: as in `a!=""`, or Grafana's `a=~".*"` for "All".
+    pub fn matches_present(&self) -> Option<bool> {
+        match &*self.value {
+            "" => Some(self.is_negative()),
+            ".*" | ".+" if self.pattern.is_some() => Some(!self.is_negative()),
+            _ => None,
+        }
+    }
+
     /// Returns whether the operator is `!=` or `!~`.
     pub fn is_negative(&self) -> bool {
         matches!(self.op, MatchOp::NotEqual | MatchOp::NotRegex)

@@ -133,15 +133,15 @@ fn scan(
         }
         return Ok(());
     };
-    // `image!=""` and `image=""` ask only whether a series has the label.
-    if matcher.value.is_empty() {
+    if let Some(matches_present) = matcher.matches_present() {
         let index = &view.state().index;
         let found = found.get_or_insert_with(|| index.all().clone());
         let postings = index.postings_of_name(name);
-        if keeps {
-            postings.intersect(found)
-        } else {
-            postings.remove_from(found)
+        match (matches_present, matcher.matches_empty()) {
+            (true, true) => {}
+            (true, false) => postings.intersect(found),
+            (false, true) => postings.remove_from(found),
+            (false, false) => found.clear(),
         }
         return view.pause();
     }
