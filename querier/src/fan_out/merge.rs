@@ -17,7 +17,7 @@ use selection::{
 };
 use service::WorkSize;
 use storage::{
-    MemoryReservation, QuerySeries, SampleSource, SelectRequest, SeriesSet, StorageError, WorkPool,
+    MemoryReservation, QuerySeries, SelectRequest, SeriesSamples, SeriesSet, StorageError, WorkPool,
 };
 
 use crate::sources::decoded::{DecodedSamples, SAMPLE_BYTES};
@@ -155,7 +155,10 @@ impl SeriesMerger {
             }
             let dedup = if are_equal { ReplicaDedup::Chain } else { ReplicaDedup::Penalty };
             let samples = merge_replicas(replicas, dedup, self.kind);
-            merged.push(QuerySeries { labels, samples: Arc::new(DecodedSamples { samples, _memory: None }) });
+            merged.push(QuerySeries {
+                labels,
+                samples: SeriesSamples::new(DecodedSamples { samples, _memory: None }),
+            });
             return Ok(());
         }
         self.apart.get_or_insert_with(|| {
@@ -172,11 +175,11 @@ impl SeriesMerger {
     }
 
     /// Joins the copies of one origin.
-    fn merge_origin(&mut self, copies: &[&SeriesCopy<'_>]) -> Result<Arc<dyn SampleSource>, StorageError> {
-        let mut replicas: BTreeMap<(TimestampMs, TimestampMs), Vec<Arc<dyn SampleSource>>> = BTreeMap::new();
+    fn merge_origin(&mut self, copies: &[&SeriesCopy<'_>]) -> Result<SeriesSamples, StorageError> {
+        let mut replicas: BTreeMap<(TimestampMs, TimestampMs), Vec<SeriesSamples>> = BTreeMap::new();
         let mut supplements = Vec::new();
         for (SeriesOrigin { times, role, .. }, series) in copies.iter().copied() {
-            let samples = Arc::clone(&series.samples);
+            let samples = series.samples.clone();
             match role {
                 OriginRole::Cluster => replicas.entry((times.start, times.end)).or_default().push(samples),
                 OriginRole::Supplement | OriginRole::Foreign => supplements.push((*times, samples)),
@@ -197,9 +200,9 @@ impl SeriesMerger {
     /// Merges replicas by Thanos's rule. `times` is the range in which they are used.
     fn merge_replicas(
         &mut self,
-        copies: &[Arc<dyn SampleSource>],
+        copies: &[SeriesSamples],
         times: TimeRange,
-    ) -> Result<Arc<dyn SampleSource>, StorageError> {
+    ) -> Result<SeriesSamples, StorageError> {
         let mut samples = merge_replicas(self.decode(copies, times)?, ReplicaDedup::Penalty, self.kind);
         // Another cluster continues from there; a copy that itself continues another must keep its beginning.
         let is_first = times.start <= self.range.start && times.end < self.range.end;
@@ -210,15 +213,11 @@ impl SeriesMerger {
         {
             samples = ending_at(&samples, raw_value);
         }
-        Ok(Arc::new(DecodedSamples { samples, _memory: None }))
+        Ok(SeriesSamples::new(DecodedSamples { samples, _memory: None }))
     }
 
     /// Decodes the samples that the select needs of a time range; returns the copies in the order of their first samples.
-    fn decode(
-        &mut self,
-        copies: &[Arc<dyn SampleSource>],
-        times: TimeRange,
-    ) -> Result<Vec<Samples>, StorageError> {
+    fn decode(&mut self, copies: &[SeriesSamples], times: TimeRange) -> Result<Vec<Samples>, StorageError> {
         let mut decoded = Vec::with_capacity(copies.len());
         for copy in copies {
             let mut samples = Samples::default();
@@ -255,7 +254,7 @@ fn agree(one: &Samples, other: &Samples) -> bool {
 }
 
 /// Returns the value at `time_ms` of the first copy that has a sample at that time.
-fn value_at(copies: &[Arc<dyn SampleSource>], time_ms: TimestampMs) -> Result<Option<f64>, StorageError> {
+fn value_at(copies: &[SeriesSamples], time_ms: TimestampMs) -> Result<Option<f64>, StorageError> {
     for copy in copies {
         let mut samples = Samples::default();
         copy.read(TimeRange::new(time_ms, time_ms), &mut samples)?;

@@ -1,17 +1,23 @@
-//! Label sets: sorted, unique names, non-empty values, one flat allocation.
+//! Label sets: sorted, unique names, non-empty values, one flat string of bytes.
 //!
 //! A set is stored as one byte string of `(length, name, length, value)` in name order, shared by reference count: a
 //! clone costs an increment, equality and hash run over the bytes. Lengths are those of [`crate::varint`]. An empty
 //! value is the same as an absent label, as in Prometheus, so it is never stored.
+//!
+//! A set usually has an allocation of its own. Within a query, the sets of a table share buffers: see [`LabelPacker`].
 
 mod filter;
+mod packer;
 mod stored;
 
 use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::ops::Range;
 use std::sync::Arc;
 
 pub use self::filter::NameFilter;
+pub use self::packer::LabelPacker;
 pub use self::stored::LabelIter;
 use self::stored::{compare, insert_defaults, stored_labels, value_of_label};
 pub use crate::go_literal::quote;
@@ -30,8 +36,13 @@ const PREFETCHES_MAX: usize = 3;
 /// An immutable set of labels, the identity of a series.
 ///
 /// Ordered like Prometheus's `labels.Compare`: label by label, name first, a prefix before its extension.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub struct LabelSet(Arc<[u8]>);
+#[derive(Clone)]
+pub struct LabelSet {
+    buffer: Arc<[u8]>,
+    /// Where the stored form lies in the buffer.
+    start: u32,
+    end: u32,
+}
 
 /// Why bytes are not a label set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,7 +70,32 @@ pub enum LabelError {
 impl LabelSet {
     /// Returns the set without labels.
     pub fn empty() -> Self {
-        Self(Arc::from([]))
+        Self::copy_of(&[])
+    }
+
+    /// Copies a valid stored form into an allocation of its own.
+    fn copy_of(bytes: &[u8]) -> Self {
+        let end = u32::try_from(bytes.len())
+            .expect("requests and queries are limited to less than 4 GiB of labels");
+        Self { buffer: bytes.into(), start: 0, end }
+    }
+
+    /// Returns a run of whole labels as a set in the same buffer.
+    #[inline]
+    fn slice(&self, run: Range<usize>) -> Self {
+        let buffer = Arc::clone(&self.buffer);
+        Self { buffer, start: self.start + run.start as u32, end: self.start + run.end as u32 }
+    }
+
+    /// Returns whether the set keeps more than its own bytes alive.
+    #[inline]
+    pub fn is_packed(&self) -> bool {
+        ((self.end - self.start) as usize) < self.buffer.len()
+    }
+
+    /// Returns the set in an allocation of its own. Call it for a set that outlives its table, as in a cache.
+    pub fn unpack(self) -> Self {
+        if self.is_packed() { Self::copy_of(self.as_bytes()) } else { self }
     }
 
     /// Builds a set from pairs in any order; later pairs win over earlier ones of the same name, empty values remove.
@@ -91,7 +127,7 @@ impl LabelSet {
             push_bytes(&mut bytes, value.as_bytes());
             previous = name.as_bytes();
         }
-        Ok(Self(bytes.into()))
+        Ok(Self::copy_of(&bytes))
     }
 
     /// Creates a set from bytes in the stored form, as [`LabelSet::as_bytes`] returns them.
@@ -99,18 +135,7 @@ impl LabelSet {
     /// # Errors
     /// [`LabelError`] when the bytes are not a valid set; wire and disk readers rely on this check.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, LabelError> {
-        if stored::is_valid_ascii(bytes) {
-            return Ok(Self(bytes.into()));
-        }
-        let mut cursor = ByteCursor::new(bytes);
-        let mut previous = &b""[..];
-        while !cursor.is_at_end() {
-            let name = read_text(&mut cursor)?;
-            let value = read_text(&mut cursor)?;
-            check_pair(previous, name, value)?;
-            previous = name;
-        }
-        Ok(Self(bytes.into()))
+        check_stored(bytes).map(|()| Self::copy_of(bytes))
     }
 
     /// Joins stored forms of single labels, or of runs of them, that were taken from label sets and are in name order. Does
@@ -118,28 +143,37 @@ impl LabelSet {
     pub fn from_parts<'a>(parts: impl IntoIterator<Item = &'a [u8]>, scratch: &mut Vec<u8>) -> Self {
         scratch.clear();
         parts.into_iter().for_each(|part| scratch.extend_from_slice(part));
-        debug_assert!(Self::from_bytes(scratch).is_ok(), "parts are labels in order");
-        Self(scratch.as_slice().into())
+        debug_assert!(check_stored(scratch).is_ok(), "parts are labels in order");
+        Self::copy_of(scratch)
     }
 
     /// Returns how many bytes are freed when this clone is dropped: none while another clone shares them.
+    ///
+    /// Packed sets divide their buffer among all who hold it, so the last one counts all of it.
+    #[inline]
     pub fn unshared_bytes(&self) -> usize {
-        if Arc::strong_count(&self.0) > 1 { 0 } else { self.0.len() + ARC_HEADER_BYTES }
+        let holders = Arc::strong_count(&self.buffer);
+        if holders > 1 && !self.is_packed() {
+            0
+        } else {
+            (self.buffer.len() + ARC_HEADER_BYTES).div_ceil(holders)
+        }
     }
 
     /// Returns the stored form: stable, usable as a key and on the wire.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        &self.buffer[self.start as usize..self.end as usize]
     }
 
     /// Iterates over `(name, value)` in name order.
     pub fn iter(&self) -> LabelIter<'_> {
-        LabelIter::new(&self.0)
+        LabelIter::new(self.as_bytes())
     }
 
     /// Returns the value of a label, or `""` when it is absent. Linear in the number of labels.
     pub fn get(&self, name: &str) -> &str {
-        stored::value_of(&self.0, name)
+        stored::value_of(self.as_bytes(), name)
     }
 
     /// Returns the metric's name, or `""`.
@@ -149,23 +183,23 @@ impl LabelSet {
 
     /// Returns whether there is no label at all.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.as_bytes().is_empty()
     }
 
     /// Returns how many labels there are. Linear.
     pub fn len(&self) -> usize {
-        stored_labels(&self.0).count()
+        stored_labels(self.as_bytes()).count()
     }
 
     /// Returns the stable hash of the set: XXH3-64 over the stored form. It picks the slot, so it never changes.
     pub fn stable_hash(&self) -> u64 {
-        xxhash_rust::xxh3::xxh3_64(&self.0)
+        xxhash_rust::xxh3::xxh3_64(self.as_bytes())
     }
 
     /// Returns the hash that Prometheus samples series by (`limit_ratio`): XXH64 over the sorted names and values, each
     /// with its length before it, one byte or 255 and three bytes, lowest first.
     pub fn sampling_hash(&self) -> u64 {
-        let mut bytes = Vec::with_capacity(self.0.len() + 8);
+        let mut bytes = Vec::with_capacity(self.as_bytes().len() + 8);
         for text in self.iter().flat_map(|(name, value)| [name, value]) {
             match u8::try_from(text.len()) {
                 Ok(length) if length < u8::MAX => bytes.push(length),
@@ -186,28 +220,28 @@ impl LabelSet {
 
     /// Returns the set plus the labels of `defaults` whose names it lacks.
     pub fn with_defaults(&self, defaults: &Self) -> Self {
-        let mut bytes = Vec::with_capacity(self.0.len() + defaults.0.len());
-        bytes.extend_from_slice(&self.0);
-        insert_defaults(&mut bytes, &defaults.0);
-        Self(bytes.into())
+        let mut bytes = Vec::with_capacity(self.as_bytes().len() + defaults.as_bytes().len());
+        bytes.extend_from_slice(self.as_bytes());
+        insert_defaults(&mut bytes, 0, defaults.as_bytes());
+        Self::copy_of(&bytes)
     }
 
     /// Returns the labels that a predicate of name and value keeps, plus those of `defaults` whose names they lack.
     pub fn filtered_with_defaults(&self, keep: impl Fn(&[u8], &[u8]) -> bool, defaults: &Self) -> Self {
-        let mut bytes = Vec::with_capacity(self.0.len() + defaults.0.len());
-        for (name, label) in stored_labels(&self.0) {
+        let mut bytes = Vec::with_capacity(self.as_bytes().len() + defaults.as_bytes().len());
+        for (name, label) in stored_labels(self.as_bytes()) {
             if keep(name, value_of_label(label)) {
                 bytes.extend_from_slice(label);
             }
         }
-        insert_defaults(&mut bytes, &defaults.0);
-        Self(bytes.into())
+        insert_defaults(&mut bytes, 0, defaults.as_bytes());
+        Self::copy_of(&bytes)
     }
 
     /// Starts loading the set into the processor's cache. A walk jumps from length to length, and would wait for each line.
     #[inline]
     pub fn prefetch(&self) {
-        self.0.chunks(crate::prefetch::BYTES_MAX).take(PREFETCHES_MAX).for_each(crate::prefetch);
+        self.as_bytes().chunks(crate::prefetch::BYTES_MAX).take(PREFETCHES_MAX).for_each(crate::prefetch);
     }
 
     /// Returns the set without the named labels.
@@ -222,17 +256,32 @@ impl LabelSet {
 
     /// Returns the set of the labels whose name is kept by a predicate. For many sets, a [`NameFilter`] is faster.
     pub fn filtered(&self, keep: impl Fn(&str) -> bool) -> Self {
-        let mut bytes = Vec::with_capacity(self.0.len());
+        let mut bytes = Vec::with_capacity(self.as_bytes().len());
         let mut labels = self.iter();
         let mut start = 0;
         while let Some((name, _)) = labels.next() {
             if keep(name) {
-                bytes.extend_from_slice(&self.0[start..labels.offset]);
+                bytes.extend_from_slice(&self.as_bytes()[start..labels.offset]);
             }
             start = labels.offset;
         }
-        Self(bytes.into())
+        Self::copy_of(&bytes)
     }
+}
+
+fn check_stored(bytes: &[u8]) -> Result<(), LabelError> {
+    if stored::is_valid_ascii(bytes) {
+        return Ok(());
+    }
+    let mut cursor = ByteCursor::new(bytes);
+    let mut previous = &b""[..];
+    while !cursor.is_at_end() {
+        let name = read_text(&mut cursor)?;
+        let value = read_text(&mut cursor)?;
+        check_pair(previous, name, value)?;
+        previous = name;
+    }
+    Ok(())
 }
 
 #[inline]
@@ -273,6 +322,22 @@ impl<'a> IntoIterator for &'a LabelSet {
     }
 }
 
+impl PartialEq for LabelSet {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        let (own, other) = (self.as_bytes(), other.as_bytes());
+        std::ptr::eq(own, other) || own == other
+    }
+}
+
+impl Eq for LabelSet {}
+
+impl Hash for LabelSet {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_bytes().hash(state);
+    }
+}
+
 impl PartialOrd for LabelSet {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
@@ -281,7 +346,8 @@ impl PartialOrd for LabelSet {
 
 impl Ord for LabelSet {
     fn cmp(&self, other: &Self) -> Ordering {
-        if Arc::ptr_eq(&self.0, &other.0) { Ordering::Equal } else { compare(&self.0, &other.0) }
+        let (own, other) = (self.as_bytes(), other.as_bytes());
+        if std::ptr::eq(own, other) { Ordering::Equal } else { compare(own, other) }
     }
 }
 

@@ -112,16 +112,6 @@ impl SelectedLabels {
         }
     }
 
-    /// Starts loading into the processor's cache what [`SelectedLabels::labels`] reads.
-    pub(crate) fn prefetch(&self, rank: usize) {
-        if let Self::Cached(sorted) = self
-            && let Some((labels, _)) = sorted.series.get(rank)
-        {
-            // A clone only writes the reference count, which lies before the first byte.
-            model::prefetch(labels.as_bytes().get(..1).unwrap_or_default());
-        }
-    }
-
     pub(crate) fn labels(&mut self, rank: usize) -> LabelSet {
         match self {
             Self::Copied(copied) => copied.labels(rank),

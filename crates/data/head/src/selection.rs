@@ -30,9 +30,6 @@ const SLICE_BYTES: usize = 1 << 20;
 /// After how many series a waiting writer is let in.
 pub(crate) const COPY_STEP_SERIES: usize = 64;
 
-/// How many series ahead labels are loaded into the processor's cache.
-const PREFETCHED_SERIES: usize = 16;
-
 /// A selected series.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeadSeries {
@@ -209,7 +206,6 @@ impl HeadSelection {
         let mut series = Vec::with_capacity(found.len());
         let mut before = 0;
         for SliceSeries { rank, samples } in found {
-            self.labels.prefetch(rank + PREFETCHED_SERIES);
             let labels = self.labels.labels(rank);
             slice_bytes += labels.as_bytes().len() + LABEL_SET_OVERHEAD_BYTES;
             self.slice_memory.grow_to(slice_bytes as u64)?;

@@ -9,6 +9,7 @@ mod lists;
 use std::sync::Arc;
 
 use memory::{MemoryCache, MemoryError, QueryMemory};
+use model::labels::LabelPacker;
 use model::lru::LruMap;
 use model::varint::{push_bytes, push_unsigned};
 use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimestampMs};
@@ -25,7 +26,7 @@ const SELECTOR_SHARE: u64 = 2;
 /// The usual size of a cached series, by which a selector is found too large before its labels are built.
 const SERIES_BYTES_USUAL: u64 = 300;
 /// The size of a cached series besides the bytes of its labels.
-const SERIES_OVERHEAD_BYTES: usize = size_of::<(LabelSet, SeriesRef)>() + 32;
+const SERIES_OVERHEAD_BYTES: usize = size_of::<(LabelSet, SeriesRef)>() + 24;
 /// The usual size of a selector's key.
 const KEY_BYTES_USUAL: usize = 256;
 /// The size of an entry besides its key and its series.
@@ -56,6 +57,7 @@ impl SortedSeries {
         let mut reservation = memory.reserve(bytes)?;
         let mut series = Vec::with_capacity(count);
         series.extend_from_slice(&self.series);
+        let mut sets = LabelPacker::with_capacity(added.len());
         for rank in 0..added.len() {
             let labels = added.labels(rank);
             bytes += labels.as_bytes().len() as u64;
@@ -63,8 +65,9 @@ impl SortedSeries {
                 return Ok(None);
             }
             reservation.grow_to(bytes)?;
-            series.push((labels, added.series_ref(rank)));
+            sets.push_valid(labels.as_bytes());
         }
+        series.extend(sets.finish().into_iter().zip((0..added.len()).map(|rank| added.series_ref(rank))));
         // The stable sort merges the two runs.
         series.sort_by(|a, b| a.0.cmp(&b.0));
         let are_distinct = series.windows(2).all(|pair| pair[0].0 != pair[1].0);

@@ -1,20 +1,18 @@
 //! One series whose samples come from several sources.
 
-use std::sync::Arc;
-
 use model::{Samples, TimeRange};
-use storage::{SampleSource, StorageError};
+use storage::{SampleSource, SeriesSamples, StorageError};
 
 use crate::chain;
 
 /// Samples from one source, and the time range in which they are used.
-pub type SamplePart = (TimeRange, Arc<dyn SampleSource>);
+pub type SamplePart = (TimeRange, SeriesSamples);
 
 /// Returns the samples of all parts; on equal timestamps the first part wins.
-pub fn seamed(mut parts: Vec<SamplePart>) -> Arc<dyn SampleSource> {
+pub fn seamed(mut parts: Vec<SamplePart>) -> SeriesSamples {
     match parts.as_slice() {
         [(TimeRange::ALL, _)] => parts.remove(0).1,
-        _ => Arc::new(SeamedSamples(parts)),
+        _ => SeriesSamples::new(SeamedSamples(parts)),
     }
 }
 

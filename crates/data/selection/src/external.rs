@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use model::labels::LabelPacker;
 use model::regexp::escape;
 use model::{LabelSet, MatchOp, Matcher, SeriesForm};
 use storage::StorageError;
@@ -128,6 +129,19 @@ impl ExternalLabels {
         self.canonical(labels).with_defaults(&self.set)
     }
 
+    /// Like [`ExternalLabels::attach`] for the series of one query, whose labels are packed.
+    pub(crate) fn attach_all<'a>(
+        &self,
+        stored: impl ExactSizeIterator<Item = &'a LabelSet>,
+    ) -> Vec<LabelSet> {
+        let mut sets = LabelPacker::with_capacity(stored.len());
+        for labels in stored {
+            let canonical = (!self.former.is_empty()).then(|| self.canonical(labels));
+            sets.push_with_defaults(canonical.as_ref().unwrap_or(labels), &self.set);
+        }
+        sets.finish()
+    }
+
     /// Rewrites a selector for the stored labels.
     ///
     /// The result matches every series that the selector matches once labels are attached. It may match more only among
@@ -146,9 +160,13 @@ impl ExternalLabels {
         matchers.iter().any(|matcher| self.has_name(&matcher.name))
     }
 
-    /// Returns the matchers that series found by [`ExternalLabels::localize`] may still fail.
+    /// Returns the matchers that series found by [`ExternalLabels::localize`] may still fail. It rewrites `=` exactly.
     pub fn unchecked(&self, matchers: &[Matcher]) -> Vec<Matcher> {
-        matchers.iter().filter(|matcher| self.has_name(&matcher.name)).cloned().collect()
+        matchers
+            .iter()
+            .filter(|matcher| matcher.op != MatchOp::Equal && self.has_name(&matcher.name))
+            .cloned()
+            .collect()
     }
 
     fn has_name(&self, name: &str) -> bool {
@@ -267,6 +285,8 @@ mod tests {
                 let is_meant = ExternalLabels::accepts(&selector, &attached);
                 let is_found = ExternalLabels::accepts(&localized, labels);
                 assert!(is_found || !is_meant, "{selector:?} must find {labels}");
+                let is_kept = is_found && ExternalLabels::accepts(&external.unchecked(&selector), &attached);
+                assert_eq!(is_kept, is_meant, "{selector:?} for {labels}");
                 let widened = op == NotRegex;
                 assert!(is_meant || !is_found || widened, "{selector:?} should not find {labels}");
             }

@@ -5,10 +5,12 @@ use model::{ErrorKind, LabelSet, Matcher};
 use storage::{QuerySeries, StorageError, WorkPool};
 
 use crate::external::ExternalLabels;
-use crate::source::{ChunkSource, to_query_series};
+use crate::source::{SelectedSource, to_query_series};
 
 /// Answers with more series than this are merged off the async threads.
 const INLINE_SERIES_MAX: usize = 1000;
+/// How many series get their external labels at a time, and so have two sets of labels.
+const ATTACHED_SERIES: usize = 64;
 
 /// One series of one response.
 #[derive(Clone, Debug, PartialEq)]
@@ -21,7 +23,7 @@ pub struct PartSeries {
 
 impl PartSeries {
     /// The memory of a selected series besides its labels and chunks.
-    pub const OVERHEAD_BYTES: usize = size_of::<ChunkSource>() + size_of::<QuerySeries>();
+    pub const OVERHEAD_BYTES: usize = size_of::<SelectedSource>() + size_of::<QuerySeries>();
 
     /// Returns the memory of the series once it is selected.
     pub fn size_bytes(&self) -> u64 {
@@ -51,7 +53,10 @@ impl SelectedPart {
 
     /// Attaches the external labels, which may change the order.
     fn attach(&mut self, external: &ExternalLabels) {
-        self.series.iter_mut().for_each(|(labels, _)| *labels = external.attach(labels));
+        for series in self.series.chunks_mut(ATTACHED_SERIES) {
+            let attached = external.attach_all(series.iter().map(|(labels, _)| labels));
+            series.iter_mut().zip(attached).for_each(|((labels, _), attached)| *labels = attached);
+        }
         self.is_ascending = false;
     }
 }
@@ -63,7 +68,7 @@ impl From<Vec<PartSeries>> for SelectedPart {
     }
 }
 
-/// Merges responses, each sorted by labels, into the series of one selector: sorted, each label set once, external
+/// Merges the responses to [`ExternalLabels::localize`]d matchers, each sorted by labels, into the series of one selector: sorted, each label set once, external
 /// labels attached, and only those that the selector matches. Chunks of one series keep the order of the responses.
 ///
 /// # Errors
@@ -103,7 +108,12 @@ pub async fn merge_parts(
     pool: WorkPool,
 ) -> Result<Vec<PartSeries>, StorageError> {
     let parts = parts.into_iter().map(SelectedPart::from).collect();
-    let finish = |labels, samples: SelectedSamples| PartSeries { labels, chunks: samples.into_chunks() };
+    let finish = |series: Vec<(LabelSet, SelectedSamples)>| {
+        series
+            .into_iter()
+            .map(|(labels, samples)| PartSeries { labels, chunks: samples.into_chunks() })
+            .collect()
+    };
     merge(parts, external.clone(), external.unchecked(matchers), pool, finish).await
 }
 
@@ -112,15 +122,10 @@ async fn merge<T: Send + 'static>(
     attached: ExternalLabels,
     unchecked: Vec<Matcher>,
     pool: WorkPool,
-    finish: fn(LabelSet, SelectedSamples) -> T,
+    finish: impl FnOnce(Vec<(LabelSet, SelectedSamples)>) -> Vec<T> + Send + 'static,
 ) -> Result<Vec<T>, StorageError> {
     let is_small = parts.iter().map(|part| part.series.len()).sum::<usize>() <= INLINE_SERIES_MAX;
-    let merge = move || {
-        merged(parts, &attached, &unchecked)
-            .into_iter()
-            .map(|(labels, samples)| finish(labels, samples))
-            .collect()
-    };
+    let merge = move || finish(merged(parts, &attached, &unchecked));
     if is_small {
         return Ok(merge());
     }
@@ -179,13 +184,12 @@ mod tests {
     type Series = (LabelSet, SelectedSamples);
 
     fn displayed(series: &[Series]) -> Vec<(String, Vec<i64>)> {
-        let read = |(labels, samples): &Series| {
-            let series = to_query_series(labels.clone(), samples.clone());
+        let read = |series: QuerySeries| {
             let mut samples = Samples::default();
             series.samples.read(TimeRange::ALL, &mut samples).unwrap();
             (series.labels.to_string(), samples.timestamps.iter().map(|time| time.0).collect())
         };
-        series.iter().map(read).collect()
+        to_query_series(series.to_vec()).into_iter().map(read).collect()
     }
 
     #[test]
@@ -223,8 +227,7 @@ mod tests {
         let series = merged(vec![response.clone().into()], &external, &[]);
         let labels: Vec<_> = series.iter().map(|(labels, _)| labels.to_string()).collect();
         assert_eq!(labels, [r#"{a="1", b="1", c="x"}"#, r#"{a="1", c="own"}"#, r#"{a="1", c="x"}"#]);
-        let series =
-            merged(vec![response.into()], &external, &external.unchecked(&[Matcher::equal("c", "own")]));
+        let series = merged(vec![response.into()], &external, &[Matcher::equal("c", "own")]);
         assert_eq!(displayed(&series), [(r#"{a="1", c="own"}"#.to_owned(), vec![1])]);
     }
 }

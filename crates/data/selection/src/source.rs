@@ -3,44 +3,28 @@
 use std::sync::Arc;
 
 use chunk::{EncodedChunk, SelectedSamples};
-use model::{ErrorKind, LabelSet, TimeRange, TimestampMs};
-use storage::{QuerySeries, SampleSource, Samples, StorageError};
+use model::{ErrorKind, LabelSet, TimeRange};
+use storage::{QuerySeries, SampleSource, Samples, SeriesSamples, StorageError};
 
-/// Returns a series as the engine reads it.
-pub(crate) fn to_query_series(labels: LabelSet, samples: SelectedSamples) -> QuerySeries {
-    let samples: Arc<dyn SampleSource> = match samples {
-        SelectedSamples::Float(time_ms, value) => Arc::new(FloatSource { time_ms, value }),
-        SelectedSamples::Chunks(chunks) => Arc::new(ChunkSource { labels: labels.clone(), chunks }),
-    };
-    QuerySeries { labels, samples }
+/// Returns series as the engine reads them. Their samples stay in one list.
+pub(crate) fn to_query_series(series: Vec<(LabelSet, SelectedSamples)>) -> Vec<QuerySeries> {
+    let sources = series.into_iter().map(|(labels, samples)| SelectedSource { labels, samples });
+    let sources = Arc::new(sources.collect::<Vec<_>>());
+    let series = sources.iter().enumerate().map(|(index, source)| QuerySeries {
+        labels: source.labels.clone(),
+        samples: SeriesSamples::in_list(&sources, index),
+    });
+    series.collect()
 }
 
-struct FloatSource {
-    time_ms: TimestampMs,
-    value: f64,
-}
-
-impl SampleSource for FloatSource {
-    fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
-        if range.contains(self.time_ms) {
-            out.push(self.time_ms, self.value);
-        }
-        Ok(())
-    }
-
-    fn sample_count_max(&self) -> usize {
-        1
-    }
-}
-
-/// All chunks of one series, from blocks and from its head.
-pub(crate) struct ChunkSource {
+/// All samples of one series, from blocks and from its head.
+pub(crate) struct SelectedSource {
     /// The labels, which errors name.
-    pub(crate) labels: LabelSet,
-    pub(crate) chunks: Vec<EncodedChunk>,
+    labels: LabelSet,
+    samples: SelectedSamples,
 }
 
-impl ChunkSource {
+impl SelectedSource {
     fn decode(
         &self,
         chunks: &[EncodedChunk],
@@ -54,9 +38,14 @@ impl ChunkSource {
     }
 }
 
-impl SampleSource for ChunkSource {
+impl SampleSource for SelectedSource {
     fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError> {
-        self.decode(&self.chunks, range, out)
+        match self.samples {
+            SelectedSamples::Chunks(ref chunks) => self.decode(chunks, range, out)?,
+            SelectedSamples::Float(time_ms, value) if range.contains(time_ms) => out.push(time_ms, value),
+            SelectedSamples::Float(..) => {}
+        }
+        Ok(())
     }
 
     fn read_needed(
@@ -65,27 +54,35 @@ impl SampleSource for ChunkSource {
         is_needed: &dyn Fn(TimeRange) -> bool,
         out: &mut Samples,
     ) -> Result<(), StorageError> {
-        let needed =
-            self.chunks.iter().filter(|chunk| is_needed(TimeRange::new(chunk.start_ms, chunk.end_ms)));
+        let SelectedSamples::Chunks(chunks) = &self.samples else { return self.read(range, out) };
+        let needed = chunks.iter().filter(|chunk| is_needed(TimeRange::new(chunk.start_ms, chunk.end_ms)));
         self.decode(&needed.cloned().collect::<Vec<_>>(), range, out)
     }
 
     fn sample_count_max(&self) -> usize {
-        self.chunks.iter().map(|chunk| chunk.samples as usize).sum()
+        match &self.samples {
+            SelectedSamples::Float(..) => 1,
+            SelectedSamples::Chunks(chunks) => chunks.iter().map(|chunk| chunk.samples as usize).sum(),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use model::TimestampMs;
+
     use super::*;
 
     #[test]
     fn reads_across_chunks_and_names_the_series_of_a_damaged_one() {
-        let chunks = vec![
+        let mut chunks = vec![
             chunk::encode(&[TimestampMs(30), TimestampMs(40)], &[3.0, 4.0]),
             chunk::encode(&[TimestampMs(10), TimestampMs(20)], &[1.0, 2.0]),
         ];
-        let mut source = ChunkSource { labels: LabelSet::from_pairs([("__name__", "up")]), chunks };
+        let mut source = SelectedSource {
+            labels: LabelSet::from_pairs([("__name__", "up")]),
+            samples: SelectedSamples::Chunks(chunks.clone()),
+        };
         assert_eq!(source.sample_count_max(), 4);
         let mut samples = Samples::default();
         source.read(TimeRange::from_ms(20, 30), &mut samples).unwrap();
@@ -93,7 +90,8 @@ mod tests {
             (samples.timestamps, samples.floats),
             ([20, 30].map(TimestampMs).to_vec(), vec![2.0, 3.0])
         );
-        source.chunks[0].data = source.chunks[0].data.slice(..3);
+        chunks[0].data.truncate(3);
+        source.samples = SelectedSamples::Chunks(chunks);
         let mut needed = Samples::default();
         source.read_needed(TimeRange::ALL, &|times| times.start < TimestampMs(25), &mut needed).unwrap();
         assert_eq!(needed.floats, [1.0, 2.0], "a chunk that is not needed is not decoded");

@@ -13,6 +13,7 @@ pub mod error;
 pub mod pushdown;
 pub mod query;
 pub mod reads;
+mod samples;
 pub mod series_labels;
 
 pub use append::{
@@ -29,9 +30,10 @@ pub use memory::{
 pub use model::Samples;
 pub use pushdown::{Boundary, ClusterLabels, FragmentEvaluator, FragmentResult, SeriesPartition};
 pub use query::{
-    DownsampledSpan, LabelRequest, LabelResponse, QuerySeries, Queryable, ResolutionRange, SampleSource,
-    SelectRequest, SeriesSet, WantedSamples,
+    DownsampledSpan, LabelRequest, LabelResponse, QuerySeries, Queryable, ResolutionRange, SelectRequest,
+    SeriesSet, WantedSamples,
 };
 pub use reads::{ClusterRead, ReadBy, ShardRead};
+pub use samples::{SampleSource, SeriesSamples};
 pub use series_labels::{InvalidLabels, SentLabels, SeriesLabels};
 pub use work_pool::{WorkPool, take_turns};

@@ -4,41 +4,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use model::{
-    IntervalAggregate, LabelSet, Matcher, MetricMetadata, Samples, SeriesCardinality, SeriesExemplars,
-    TenantScope, TimeRange, TimestampMs,
+    IntervalAggregate, LabelSet, Matcher, MetricMetadata, SeriesCardinality, SeriesExemplars, TenantScope,
+    TimeRange, TimestampMs,
 };
 
 use crate::{
-    ClusterRead, DataChanges, DataMark, MemoryReservation, QueryMemory, SeriesPartition, ShardRead,
-    StorageError,
+    ClusterRead, DataChanges, DataMark, MemoryReservation, QueryMemory, SeriesPartition, SeriesSamples,
+    ShardRead, StorageError,
 };
-
-/// The encoded samples of one series; decoded on each read.
-pub trait SampleSource: Send + Sync {
-    /// Appends the samples within `range` (closed) to `out`, in time order, each timestamp once. Does not clear `out`.
-    ///
-    /// CPU-bound: call it from a worker, not from an async task.
-    ///
-    /// # Errors
-    /// Kind `Corrupt` with the location when bytes are damaged.
-    fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), StorageError>;
-
-    /// Like [`SampleSource::read`], but may leave out the samples of any time range (closed) that is not needed.
-    ///
-    /// # Errors
-    /// Fails like [`SampleSource::read`].
-    fn read_needed(
-        &self,
-        range: TimeRange,
-        _is_needed: &dyn Fn(TimeRange) -> bool,
-        out: &mut Samples,
-    ) -> Result<(), StorageError> {
-        self.read(range, out)
-    }
-
-    /// Returns an upper bound of how many samples [`SampleSource::read`] can yield, for limits checked before decoding.
-    fn sample_count_max(&self) -> usize;
-}
 
 /// A series as a query sees it.
 #[derive(Clone)]
@@ -46,7 +19,7 @@ pub struct QuerySeries {
     /// Its full labels, external labels included.
     pub labels: LabelSet,
     /// Its samples, still encoded.
-    pub samples: Arc<dyn SampleSource>,
+    pub samples: SeriesSamples,
 }
 
 /// The series that a selector matched: sorted by labels, each label set once.

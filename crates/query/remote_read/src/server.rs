@@ -15,7 +15,7 @@ use prost::Message as _;
 use proto::prometheus::read_request::ResponseType;
 use proto::prometheus::{LabelMatcher, ReadQuery, ReadRequest, label_matcher};
 use selection::{ExternalLabels, seamed};
-use storage::{MemoryError, QueryMemory, QuerySeries, SampleSource, SelectRequest, StorageError};
+use storage::{MemoryError, QueryMemory, QuerySeries, SelectRequest, SeriesSamples, StorageError};
 use tracing::{Instrument as _, info_span};
 
 use crate::response::{self, RemoteSeries};
@@ -93,7 +93,7 @@ impl ReadServer {
         let with_labels = |(labels, samples)| {
             let labels: LabelSet = external.attach(&labels);
             let source = OtherSamples { labels: labels.clone(), samples, _memory: Arc::clone(&memory) };
-            QuerySeries { labels, samples: Arc::new(source) }
+            QuerySeries { labels, samples: SeriesSamples::new(source) }
         };
         let mut series: Vec<QuerySeries> = series.into_iter().map(with_labels).collect();
         series.retain(|series| ExternalLabels::accepts(&request.matchers, &series.labels));
@@ -167,9 +167,9 @@ pub(crate) fn unique(series: &[QuerySeries]) -> Vec<QuerySeries> {
 
 /// Joins the samples of one or more series; on equal timestamps the earlier series wins. The tree is balanced, since
 /// reading and dropping it take stack for each level.
-fn joined_source(series: &[QuerySeries]) -> Arc<dyn SampleSource> {
+fn joined_source(series: &[QuerySeries]) -> SeriesSamples {
     if let [only] = series {
-        return Arc::clone(&only.samples);
+        return only.samples.clone();
     }
     let (earlier, later) = series.split_at(series.len() / 2);
     seamed([earlier, later].map(|half| (TimeRange::ALL, joined_source(half))).into())

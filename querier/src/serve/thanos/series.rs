@@ -15,7 +15,7 @@ use proto::error::status;
 use proto::thanos::series_response::Result as Content;
 use proto::thanos::{Aggr, AggrChunk, Chunk, Series, SeriesBatch, SeriesRequest, SeriesResponse, ShardInfo};
 use storage::{
-    LabelRequest, Queryable, ResolutionRange, SampleSource, SelectRequest, SeriesSet, StorageError,
+    LabelRequest, Queryable, ResolutionRange, SelectRequest, SeriesSamples, SeriesSet, StorageError,
     WantedSamples,
 };
 use tonic::Status;
@@ -33,7 +33,7 @@ const COARSER_THAN_REQUESTED: &str =
 /// Series ready to send: without replica labels, and only those of the requested shard.
 struct SentSeries {
     /// Samples are `None` when only labels are wanted.
-    series: Vec<(LabelSet, Option<Arc<dyn SampleSource>>)>,
+    series: Vec<(LabelSet, Option<SeriesSamples>)>,
     warnings: Vec<String>,
     /// Holds the memory of the samples until they are sent.
     _held: SeriesSet,
@@ -104,8 +104,7 @@ async fn select(
     let completeness = completeness(request.partial_response_disabled, request.partial_response_strategy());
     let read = store.queries.read_own(caller, completeness, run).await;
     let (labels, held, warnings) = read.map_err(|error| refuse(&error))?;
-    let with_samples =
-        held.series.iter().map(|series| (series.labels.clone(), Some(Arc::clone(&series.samples))));
+    let with_samples = held.series.iter().map(|series| (series.labels.clone(), Some(series.samples.clone())));
     let mut series: Vec<_> = labels.into_iter().map(|labels| (labels, None)).chain(with_samples).collect();
     if !request.without_replica_labels.is_empty() {
         let dropped: BTreeSet<&str> = request.without_replica_labels.iter().map(String::as_str).collect();

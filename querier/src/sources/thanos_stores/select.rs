@@ -13,7 +13,8 @@ use proto::thanos::store_client::StoreClient;
 use proto::thanos::{self as wire, Aggr, AggrChunk, PartialResponseStrategy, SeriesRequest, label_matcher};
 use selection::{ReplicaDedup, SeriesKind, ending_at, merge_replicas};
 use storage::{
-    InvalidLabels, MemoryError, MemoryReservation, QueryMemory, QuerySeries, SelectRequest, StorageError,
+    InvalidLabels, MemoryError, MemoryReservation, QueryMemory, QuerySeries, SelectRequest, SeriesSamples,
+    StorageError,
 };
 
 use super::endpoint::{FollowedSource, StoreEndpoint};
@@ -189,7 +190,7 @@ impl FollowedSource {
         let memory = Arc::new(decoded);
         let series = series.into_iter().map(|(labels, samples)| QuerySeries {
             labels,
-            samples: Arc::new(DecodedSamples { samples, _memory: Some(Arc::clone(&memory)) }),
+            samples: SeriesSamples::new(DecodedSamples { samples, _memory: Some(Arc::clone(&memory)) }),
         });
         Ok(FoundSeries { series: series.collect(), warnings })
     }

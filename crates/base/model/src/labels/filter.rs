@@ -4,6 +4,7 @@
 //! ends at the last listed name.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use super::LabelSet;
 use super::stored::{insert_defaults, stored_labels};
@@ -45,19 +46,29 @@ impl<'a> NameFilter<'a> {
         self.names.binary_search(&name).is_ok() == self.keeps_listed
     }
 
-    /// Returns the labels of a set that are kept; a clone if those are all.
+    /// Returns the labels of a set that are kept. If they are most of it and lie together, as without a metric name, they are not copied.
     pub fn apply(&self, labels: &LabelSet) -> LabelSet {
-        let mut bytes = Vec::with_capacity(labels.0.len());
-        self.write(labels, &mut bytes);
-        if bytes.len() == labels.0.len() { labels.clone() } else { LabelSet(bytes.into()) }
+        let mut scratch = Vec::new();
+        match self.find_run(labels, &mut scratch) {
+            Some(run) if 2 * run.len() >= labels.as_bytes().len() => labels.slice(run),
+            Some(run) => LabelSet::copy_of(&labels.as_bytes()[run]),
+            None => LabelSet::copy_of(&scratch),
+        }
     }
 
-    /// Returns the labels of a set that are kept, plus those of `defaults` whose names they lack.
-    pub fn apply_with_defaults(&self, labels: &LabelSet, defaults: &LabelSet) -> LabelSet {
-        let mut bytes = Vec::with_capacity(labels.0.len() + defaults.0.len());
-        self.write(labels, &mut bytes);
-        insert_defaults(&mut bytes, &defaults.0);
-        if *bytes == *labels.0 { labels.clone() } else { LabelSet(bytes.into()) }
+    /// Returns the labels of a set that are kept, plus those that another filter keeps of another set, if they lack their names.
+    pub fn join(
+        &self,
+        labels: &LabelSet,
+        (filter, others): (&Self, &LabelSet),
+        scratch: &mut [Vec<u8>; 2],
+    ) -> LabelSet {
+        let [bytes, of_others] = scratch;
+        if let Some(run) = self.find_run(labels, bytes) {
+            bytes.extend_from_slice(&labels.as_bytes()[run]);
+        }
+        insert_defaults(bytes, 0, filter.read(others, of_others));
+        if bytes == labels.as_bytes() { labels.clone() } else { LabelSet::copy_of(bytes) }
     }
 
     /// Returns a filter that keeps the labels that this one drops.
@@ -65,26 +76,49 @@ impl<'a> NameFilter<'a> {
         Self { names: self.names.clone(), keeps_listed: !self.keeps_listed }
     }
 
-    /// Appends the stored form of the labels that are kept, without creating a set.
-    pub fn write(&self, labels: &LabelSet, out: &mut Vec<u8>) {
-        self.walk(labels, |stored, is_listed| {
-            if is_listed == self.keeps_listed {
-                out.extend_from_slice(stored);
+    /// Returns the stored form of the labels that are kept, without creating a set.
+    pub fn read<'b>(&self, labels: &'b LabelSet, scratch: &'b mut Vec<u8>) -> &'b [u8] {
+        match self.find_run(labels, scratch) {
+            Some(run) => &labels.as_bytes()[run],
+            None => scratch,
+        }
+    }
+
+    /// Returns where the kept labels lie, if no other is between them. Otherwise they are copied into `scratch`.
+    fn find_run(&self, labels: &LabelSet, scratch: &mut Vec<u8>) -> Option<Range<usize>> {
+        let bytes = labels.as_bytes();
+        let mut run = 0..0;
+        scratch.clear();
+        self.walk(bytes, |next, is_listed| {
+            if is_listed != self.keeps_listed || next.is_empty() {
+                return;
             }
+            if run.end < next.start {
+                if !run.is_empty() {
+                    scratch.reserve(bytes.len() - run.start);
+                    scratch.extend_from_slice(&bytes[run.clone()]);
+                }
+                run.start = next.start;
+            }
+            run.end = next.end;
         });
+        if scratch.is_empty() {
+            return Some(run);
+        }
+        scratch.extend_from_slice(&bytes[run]);
+        None
     }
 
     /// Visits the stored form in order: each listed label, and the runs of other labels between them.
-    fn walk(&self, labels: &LabelSet, mut visit: impl FnMut(&[u8], bool)) {
-        let bytes = labels.as_bytes();
+    fn walk(&self, bytes: &[u8], mut visit: impl FnMut(Range<usize>, bool)) {
         let mut run = 0..0;
         for listed in &self.names {
             for (name, label) in stored_labels(&bytes[run.end..]) {
                 match name.iter().cmp(listed.as_bytes()) {
                     Ordering::Less => run.end += label.len(),
                     Ordering::Equal => {
-                        visit(&bytes[run.clone()], false);
-                        visit(label, true);
+                        visit(run.clone(), false);
+                        visit(run.end..run.end + label.len(), true);
                         run = run.end + label.len()..run.end + label.len();
                         break;
                     }
@@ -92,7 +126,7 @@ impl<'a> NameFilter<'a> {
                 }
             }
         }
-        visit(&bytes[run.start..], false);
+        visit(run.start..bytes.len(), false);
     }
 }
 
@@ -117,7 +151,8 @@ mod tests {
             let has = |names: &[String], name: &str| names.iter().any(|one| one == name);
             let expected = labels.filtered(|name| has(&listed, name) == keeps_listed && !has(&dropped, name));
             prop_assert_eq!(&filter.apply(&labels), &expected);
-            prop_assert_eq!(&filter.apply_with_defaults(&labels, &filter.inverted().apply(&labels)), &labels);
+            prop_assert_eq!(filter.read(&labels, &mut vec![1]).to_vec(), expected.as_bytes());
+            prop_assert_eq!(&filter.join(&labels, (&filter.inverted(), &labels), &mut Default::default()), &labels);
             prop_assert_eq!(labels.filtered(|name| filter.keeps(name)), expected);
         }
     }

@@ -104,15 +104,17 @@ pub(super) fn value_of_label(label: &[u8]) -> &[u8] {
     &label[text_at(label, text_at(label, 0).end)]
 }
 
-/// Inserts the labels of `defaults` whose names a stored form lacks.
-pub(super) fn insert_defaults(bytes: &mut Vec<u8>, defaults: &[u8]) {
-    let mut at = 0;
+/// Inserts the labels of `defaults` whose names a stored form lacks. It begins at `start`, and ends with the bytes.
+pub(super) fn insert_defaults(bytes: &mut Vec<u8>, start: usize, defaults: &[u8]) {
+    let mut at = start;
     for (name, default) in stored_labels(defaults) {
         let earlier = stored_labels(&bytes[at..]).take_while(|(own, _)| own.iter().lt(name));
         at += earlier.map(|(_, label)| label.len()).sum::<usize>();
         if stored_labels(&bytes[at..]).next().is_none_or(|(own, _)| own != name) {
+            let end = bytes.len();
             bytes.extend_from_slice(default);
-            bytes[at..].rotate_right(default.len());
+            bytes.copy_within(at..end, at + default.len());
+            bytes[at..][..default.len()].copy_from_slice(default);
         }
     }
 }

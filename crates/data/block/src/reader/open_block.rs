@@ -99,11 +99,14 @@ impl OpenBlock {
         let mut labels = Vec::new();
         held.make_room(&mut labels, rows.len() as usize)?;
         let mut labels_of = self.row_labels();
+        let mut held_bytes = held.bytes();
         for row in &rows {
             let set = labels_of(row)?;
-            held.grow((size_of::<BlockSeries>() + set.as_bytes().len()) as u64)?;
+            held_bytes += (size_of::<BlockSeries>() + set.as_bytes().len()) as u64;
+            held.grow_to(held_bytes)?;
             labels.push(set);
         }
+        held.resize(held_bytes)?;
         Ok(SelectPlan { labels, fetches, held })
     }
 

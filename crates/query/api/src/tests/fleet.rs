@@ -10,7 +10,7 @@ use std::sync::Arc;
 use model::histogram::{FloatHistogram, HistogramSpan};
 use model::{LabelSet, TimeRange, TimestampMs};
 use seeded_random::RandomNumbers;
-use storage::{QuerySeries, SampleSource, Samples, StorageError};
+use storage::{QuerySeries, SampleSource, Samples, SeriesSamples, StorageError};
 
 pub(crate) const STEP_MS: i64 = 5000;
 pub(crate) const STEPS: usize = 200;
@@ -187,7 +187,10 @@ impl Pod {
                     values: values.collect(),
                     push: Samples::push_histogram,
                 };
-                vec![QuerySeries { labels: self.label_set("latency", None), samples: Arc::new(samples) }]
+                vec![QuerySeries {
+                    labels: self.label_set("latency", None),
+                    samples: SeriesSamples::new(samples),
+                }]
             }
         }
     }
@@ -214,7 +217,7 @@ impl Pod {
 
     fn floats(&self, name: &str, more: Option<(&str, &str)>, values: Vec<f64>) -> QuerySeries {
         let samples = Recorded { first: self.life.start, values, push: Samples::push };
-        QuerySeries { labels: self.label_set(name, more), samples: Arc::new(samples) }
+        QuerySeries { labels: self.label_set(name, more), samples: SeriesSamples::new(samples) }
     }
 
     fn label_set(&self, name: &str, more: Option<(&str, &str)>) -> LabelSet {

@@ -15,7 +15,7 @@ use model::{
 use parking_lot::RwLock;
 use storage::{
     DataChanges, DataMark, LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable, SampleSource,
-    Samples, SelectRequest, SeriesSet, StorageError,
+    Samples, SelectRequest, SeriesSamples, SeriesSet, StorageError,
 };
 use tower::ServiceExt;
 
@@ -87,7 +87,7 @@ impl Memory {
     pub(crate) fn new() -> Self {
         let make = |pairs: &[(&str, &str)], scale: f64| QuerySeries {
             labels: LabelSet::from_pairs(pairs.iter().copied()),
-            samples: Arc::new(Points((0..=100).map(|i| (i * 10_000, i as f64 * scale)).collect())),
+            samples: SeriesSamples::new(Points((0..=100).map(|i| (i * 10_000, i as f64 * scale)).collect())),
         };
         Self::from_series(vec![
             make(&[("__name__", "up"), ("job", "a"), ("instance", "1")], 1.0),

@@ -163,7 +163,8 @@ impl FoldedSeries {
 
     /// Returns how many of the bytes that are reserved for the series and for its tail are no longer needed.
     fn replace_tail(&mut self, SeriesTail { labels, kept, samples }: SeriesTail<'_>) -> usize {
-        let known = self.series.entry(labels.clone()).or_default();
+        // A series outlives the table of its slice.
+        let known = self.series.entry(labels.clone().unpack()).or_default();
         let replaced = weigh(known, kept);
         let freed_bytes = if known.is_empty() { 0 } else { series_bytes(labels) + replaced.bytes };
         known.truncate(kept);

@@ -11,13 +11,12 @@ use std::collections::HashSet;
 
 use model::FloatHistogram;
 use model::labels::NameFilter;
-use storage::MemoryReservation;
 
 use self::classic::ClassicBucket;
 pub(crate) use self::notes::RaisedSteps;
 use self::notes::SampleNote;
 use super::label_ids::LabelIds;
-use super::meter::Meter;
+use super::meter::{BlockMemory, Meter};
 use super::note::EvalNote;
 use super::step_values::{StepValues, hull};
 use super::vector::{SeriesMeta, VectorRow, VectorRows};
@@ -93,12 +92,12 @@ impl HistogramInput<'_> {
             QueryError::Execution("histogram_quantiles() needs a label name in UTF-8".to_owned())
         })?;
         let mut vector = VectorRows::new(self.vector.steps);
-        let mut kept = self.meter.block_memory();
+        let mut kept = BlockMemory::new(self.meter);
         for quantiles in quantiles {
             let part = self.quantile(quantiles)?;
             self.push_labelled(&mut vector, &part, label, quantiles, &mut kept)?;
         }
-        self.meter.keep_block(kept);
+        kept.keep();
         vector.join_equal(self.meter)?;
         Ok(vector)
     }
@@ -116,14 +115,14 @@ impl HistogramInput<'_> {
         part: &VectorRows,
         label: &str,
         quantiles: &[f64],
-        kept: &mut MemoryReservation,
+        kept: &mut BlockMemory<'_>,
     ) -> Result<(), QueryError> {
         let mut known = HashSet::new();
         for q in quantiles.iter().filter(|q| known.insert(q.to_bits())) {
             let text = model::float::format_open_metrics(*q);
             for (series, row) in part.series.iter().zip(&part.rows) {
                 self.meter.check()?;
-                kept.grow((series.labels.as_bytes().len() + label.len() + text.len()) as u64)?;
+                kept.grow(series.labels.as_bytes().len() + label.len() + text.len())?;
                 let mut labels = series.labels.to_builder();
                 labels.set(label, &text);
                 let series = SeriesMeta { labels: labels.build(), drop_name: series.drop_name };

@@ -5,7 +5,7 @@
 
 use hashbrown::HashTable;
 use model::LabelSet;
-use model::labels::NameFilter;
+use model::labels::{LabelPacker, NameFilter};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// How many rows ahead of a loop their labels are loaded.
@@ -23,7 +23,7 @@ pub(super) fn with_prefetch<T>(rows: &[T], labels: impl Fn(&T) -> &LabelSet) -> 
 #[derive(Default)]
 pub(super) struct LabelIds {
     ids: HashTable<u32>,
-    sets: Vec<LabelSet>,
+    sets: LabelPacker,
     /// The hash of each set, so that the table grows without reading the sets again.
     hashes: Vec<u64>,
     scratch: Vec<u8>,
@@ -34,40 +34,43 @@ pub(super) struct LabelIds {
 impl LabelIds {
     /// Creates a table with room for this many sets.
     pub(super) fn with_capacity(sets: usize) -> Self {
-        Self { ids: HashTable::with_capacity(sets), sets: Vec::with_capacity(sets), ..Self::default() }
+        Self {
+            ids: HashTable::with_capacity(sets),
+            sets: LabelPacker::with_capacity(sets),
+            ..Self::default()
+        }
     }
 
     /// Returns the id of those labels of a set whose names are kept.
     pub(super) fn project(&mut self, labels: &LabelSet, filter: &NameFilter<'_>) -> u32 {
-        let mut bytes = std::mem::take(&mut self.scratch);
-        bytes.clear();
-        filter.write(labels, &mut bytes);
+        let mut scratch = std::mem::take(&mut self.scratch);
+        let bytes = filter.read(labels, &mut scratch);
         let id = if bytes.len() == labels.as_bytes().len() {
             self.id(labels)
         } else {
-            self.find(&bytes, |scratch| LabelSet::from_parts([bytes.as_slice()], scratch))
+            self.find(bytes, |sets| sets.push_valid(bytes))
         };
-        self.scratch = bytes;
+        self.scratch = scratch;
         id
     }
 
     /// Returns the id of a set.
     pub(super) fn id(&mut self, labels: &LabelSet) -> u32 {
-        self.find(labels.as_bytes(), |_| labels.clone())
+        self.find(labels.as_bytes(), |sets| sets.push_shared(labels.clone()))
     }
 
-    fn find(&mut self, bytes: &[u8], make: impl FnOnce(&mut Vec<u8>) -> LabelSet) -> u32 {
-        if self.sets.get(self.last as usize).is_some_and(|last| last.as_bytes() == bytes) {
+    fn find(&mut self, bytes: &[u8], push: impl FnOnce(&mut LabelPacker)) -> u32 {
+        if self.sets.get(self.last as usize) == Some(bytes) {
             return self.last;
         }
         let sets = &mut self.sets;
         let hash = xxh3_64(bytes);
-        let found = self.ids.find(hash, |id| sets[*id as usize].as_bytes() == bytes);
+        let found = self.ids.find(hash, |id| sets.get(*id as usize) == Some(bytes));
         self.last = match found {
             Some(id) => *id,
             None => {
-                let id = sets.len() as u32;
-                sets.push(make(&mut self.scratch));
+                let id = self.hashes.len() as u32;
+                push(sets);
                 self.hashes.push(hash);
                 self.ids.insert_unique(hash, id, |id| self.hashes[*id as usize]);
                 id
@@ -78,12 +81,12 @@ impl LabelIds {
 
     /// Returns how many different sets there were.
     pub(super) fn len(&self) -> usize {
-        self.sets.len()
+        self.hashes.len()
     }
 
     /// Returns the sets by id.
     pub(super) fn into_sets(self) -> Vec<LabelSet> {
-        self.sets
+        self.sets.finish()
     }
 }
 

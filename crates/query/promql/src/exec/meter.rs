@@ -17,6 +17,9 @@ use crate::annotation::{AnnotationLevel, AnnotationLocation, QueryAnnotations};
 use crate::ast::{NodeId, PositionRange};
 use crate::error::QueryError;
 
+/// How much more than it uses a [`BlockMemory`] reserves at most.
+const AHEAD_BYTES_MAX: u64 = 16 << 10;
+
 /// Counts the memory and samples of one node, and collects its annotations. Shared by all workers of the node.
 pub(super) struct Meter<'a> {
     node: NodeId,
@@ -150,5 +153,34 @@ impl<'a> Meter<'a> {
     /// parts.
     pub(super) fn note_unmergeable(&self) {
         self.is_unmergeable.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The memory of a result that one worker builds row by row. It reserves ahead, since all workers share the counters.
+pub(super) struct BlockMemory<'a> {
+    meter: &'a Meter<'a>,
+    reserved: MemoryReservation,
+    used_bytes: u64,
+}
+
+impl<'a> BlockMemory<'a> {
+    pub(super) fn new(meter: &'a Meter<'a>) -> Self {
+        Self { meter, reserved: meter.block_memory(), used_bytes: 0 }
+    }
+
+    /// Reserves bytes, before they are allocated.
+    #[inline]
+    pub(super) fn grow(&mut self, bytes: usize) -> Result<(), QueryError> {
+        self.used_bytes = self.used_bytes.saturating_add(bytes as u64);
+        if self.used_bytes > self.reserved.bytes() {
+            self.reserved.resize(self.used_bytes.saturating_add(AHEAD_BYTES_MAX.min(self.used_bytes / 4)))?;
+        }
+        Ok(())
+    }
+
+    /// Adds the bytes in use to the node's reservation.
+    pub(super) fn keep(mut self) {
+        self.reserved.shrink(self.reserved.bytes().saturating_sub(self.used_bytes));
+        self.meter.keep_block(self.reserved);
     }
 }

@@ -8,7 +8,7 @@ use model::{FloatHistogram, TimestampMs};
 use storage::Samples;
 
 use super::blocks::{SERIES_BLOCK, in_blocks};
-use super::meter::Meter;
+use super::meter::{BlockMemory, Meter};
 use super::vector::{SeriesMeta, VectorRow, VectorRows};
 use crate::error::QueryError;
 use crate::value;
@@ -44,22 +44,19 @@ impl FilledRows {
             let mut part =
                 Self { indexes: Vec::with_capacity(block.len()), rows: Vec::with_capacity(block.len()) };
             let mut buffer = Samples::default();
-            let mut kept = meter.block_memory();
-            // Workers share the counters, so they are asked for a single row only if it has an allocation of its own.
-            kept.grow((block.len() * size_of::<VectorRow>()) as u64)?;
+            let mut kept = BlockMemory::new(meter);
             let mut passing = meter.block_memory();
             for index in block.clone().map(|index| indexes.start + index) {
                 let mut row = fill(index, &mut buffer)?;
                 passing.resize(samples_bytes(&buffer))?;
                 row.trim();
                 if !row.is_empty() {
-                    kept.grow((row.size_bytes() - size_of::<VectorRow>()) as u64)?;
+                    kept.grow(row.size_bytes())?;
                     part.indexes.push(index);
                     part.rows.push(row);
                 }
             }
-            kept.shrink(((block.len() - part.rows.len()) * size_of::<VectorRow>()) as u64);
-            meter.keep_block(kept);
+            kept.keep();
             let more: usize = part.rows.iter().map(|row| row.steps().len()).sum();
             meter.check_cells(cells.fetch_add(more, Ordering::Relaxed) + more)?;
             Ok(part)

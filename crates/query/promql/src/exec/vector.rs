@@ -13,10 +13,9 @@ use std::sync::Arc;
 
 use model::{FloatHistogram, LabelSet};
 use smallvec::SmallVec;
-use storage::MemoryReservation;
 
 use super::label_ids::with_prefetch;
-use super::meter::Meter;
+use super::meter::{BlockMemory, Meter};
 use super::step_values::{StepValues, hull, overlap};
 use crate::error::QueryError;
 
@@ -82,11 +81,11 @@ impl VectorRows {
         &mut self,
         series: SeriesMeta,
         mut row: VectorRow,
-        memory: &mut MemoryReservation,
+        memory: &mut BlockMemory<'_>,
     ) -> Result<(), QueryError> {
         row.trim();
         if !row.is_empty() {
-            memory.grow(row.size_bytes() as u64)?;
+            memory.grow(row.size_bytes())?;
             self.series.push(series);
             self.rows.push(row);
         }

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use model::{FloatHistogram, LabelSet, Matcher, SampleValue, TenantScope, TimeRange, TimestampMs};
 use storage::{
     LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable, SampleSource, Samples, SelectRequest,
-    SeriesSet, StorageError,
+    SeriesSamples, SeriesSet, StorageError,
 };
 
 use super::hints::hinted;
@@ -179,7 +179,7 @@ impl Queryable for MemoryView {
         let found = self.series.iter().filter(|(labels, _)| has_labels(labels, &request.matchers));
         let series = found.map(|(labels, stored)| QuerySeries {
             labels: labels.clone(),
-            samples: Arc::new(StoredSource { stored: Arc::clone(stored), last_ms: self.last_ms }),
+            samples: SeriesSamples::new(StoredSource { stored: Arc::clone(stored), last_ms: self.last_ms }),
         });
         Ok(SeriesSet { series: series.collect(), ..SeriesSet::default() })
     }

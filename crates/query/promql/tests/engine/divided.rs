@@ -9,8 +9,8 @@ use model::{ErrorKind, LabelSet, TenantScope, TimeRange, TimestampMs};
 use promql::Engine;
 use storage::{
     Boundary, DataChanges, DataMark, FragmentEvaluator, FragmentResult, LabelRequest, LabelResponse,
-    QueryMemory, QuerySeries, Queryable, SampleSource, Samples, SelectRequest, SeriesPartition, SeriesSet,
-    StorageError,
+    QueryMemory, QuerySeries, Queryable, SampleSource, Samples, SelectRequest, SeriesPartition,
+    SeriesSamples, SeriesSet, StorageError,
 };
 
 /// A slice of the data: some series over some time.
@@ -22,7 +22,7 @@ struct DataSlice {
 }
 
 struct CutSource {
-    samples: Arc<dyn SampleSource>,
+    samples: SeriesSamples,
     held: TimeRange,
 }
 
@@ -42,7 +42,7 @@ impl Queryable for DataSlice {
         set.series.retain(|series| series.labels.stable_hash() % self.parts == self.part);
         let cut = |QuerySeries { labels, samples }| QuerySeries {
             labels,
-            samples: Arc::new(CutSource { samples, held: self.held }) as Arc<dyn SampleSource>,
+            samples: SeriesSamples::new(CutSource { samples, held: self.held }),
         };
         set.series = set.series.into_iter().map(cut).collect();
         Ok(set)

@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use model::{ErrorKind, LabelSet, TimeRange, TimestampMs};
 use promql::{Engine, EngineConfig, QueryOptions};
-use storage::{QuerySeries, Queryable, SampleSource, Samples, SeriesSet, StorageError};
+use storage::{QuerySeries, Queryable, SampleSource, Samples, SeriesSamples, SeriesSet, StorageError};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use crate::data::responding;
@@ -14,13 +14,13 @@ use crate::divided::elsewhere;
 
 /// Returns data whose series all share one source. It answers once.
 fn data(series: usize, source: impl SampleSource + 'static) -> Arc<dyn Queryable> {
-    let source: Mutex<Option<Arc<dyn SampleSource>>> = Mutex::new(Some(Arc::new(source)));
+    let source: Mutex<Option<SeriesSamples>> = Mutex::new(Some(SeriesSamples::new(source)));
     responding(move |_| {
         let source = source.lock().expect("no panic holds it").take().expect("selected once");
         let labels =
             |i: usize| LabelSet::from_pairs([("__name__", "m".to_owned()), ("i", format!("{i:06}"))]);
         let series =
-            (0..series).map(|i| QuerySeries { labels: labels(i), samples: Arc::clone(&source) }).collect();
+            (0..series).map(|i| QuerySeries { labels: labels(i), samples: source.clone() }).collect();
         ready(Ok(SeriesSet { series, ..SeriesSet::default() }))
     })
 }

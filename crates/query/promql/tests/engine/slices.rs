@@ -10,7 +10,7 @@ use promql::{Engine, EngineConfig, QueryOptions, QueryResult, QueryValue};
 use proptest::prelude::*;
 use storage::{
     DataChanges, DataMark, DownsampledSpan, LabelRequest, LabelResponse, QueryMemory, QuerySeries, Queryable,
-    SampleSource, Samples, SelectRequest, SeriesSet, StorageError,
+    SampleSource, Samples, SelectRequest, SeriesSamples, SeriesSet, StorageError,
 };
 
 use crate::data::responding;
@@ -95,13 +95,13 @@ impl Queryable for SteadyCounters {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
         let name = &*request.matchers[0].value;
         let range = request.range.intersect(&TimeRange::from_ms(self.first_ms, END_MS));
-        let samples: Arc<dyn SampleSource> = Arc::new(SteadySource { range, has_histograms: name == "h" });
+        let samples = SeriesSamples::new(SteadySource { range, has_histograms: name == "h" });
         let series: Vec<QuerySeries> = (0..SERIES)
             .map(|i| LabelSet::from_pairs([("__name__", name), ("i", &i.to_string())]))
             .filter(|labels| {
                 request.matchers.iter().all(|matcher| matcher.matches(labels.get(&matcher.name)))
             })
-            .map(|labels| QuerySeries { labels, samples: Arc::clone(&samples) })
+            .map(|labels| QuerySeries { labels, samples: samples.clone() })
             .collect();
         let memory = memory.reserve((series.len() * samples.sample_count_max()) as u64 * SAMPLE_BYTES)?;
         let intervals = DownsampledSpan::new(DownsampledSpan::FINE_MS, TimestampMs(END_MS - 20 * DAY_MS));
@@ -280,7 +280,7 @@ async fn series_that_come_and_go_cost_their_samples() {
 #[tokio::test]
 async fn a_window_over_downsampled_data_is_not_summarized() {
     let data = responding(|request| {
-        let samples = Arc::new(SteadySource { range: request.range, has_histograms: false });
+        let samples = SeriesSamples::new(SteadySource { range: request.range, has_histograms: false });
         let series = vec![QuerySeries { labels: LabelSet::from_pairs([("__name__", "m")]), samples }];
         let coarse = Some(DownsampledSpan::new(DownsampledSpan::FINE_MS, TimestampMs(END_MS - DAY_MS)));
         ready(Ok(SeriesSet { series, coarse, ..SeriesSet::default() }))

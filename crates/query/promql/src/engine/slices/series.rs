@@ -183,7 +183,7 @@ impl SeriesSlicer<'_> {
                             memory.grow(KNOWN_SERIES_BYTES + series.labels.as_bytes().len() as u64)?;
                         }
                         let more = series.samples.sample_count_max() as f64 * sample_bytes;
-                        *known.entry(series.labels.clone()).or_default() += more as u64;
+                        *known.entry(series.labels.clone().unpack()).or_default() += more as u64;
                     }
                     Ok((known, memory))
                 })

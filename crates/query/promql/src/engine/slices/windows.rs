@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{LabelSet, TimeRange, TimestampMs};
-use storage::{QuerySeries, Queryable, SampleSource, Samples, SelectRequest, SeriesSet, StorageError};
+use storage::{
+    QuerySeries, Queryable, SampleSource, Samples, SelectRequest, SeriesSamples, SeriesSet, StorageError,
+};
 
 use super::{Slicer, fold_on_workers, is_too_large, span_ms};
 use crate::ast::{Expr, NodeId, NodeKind};
@@ -178,7 +180,10 @@ impl<'a> WindowFolder<'a> {
 
 /// Returns a series that consists of its summary.
 pub(crate) fn summarized(labels: LabelSet, summary: Arc<Samples>) -> QuerySeries {
-    QuerySeries { labels, samples: Arc::new(SummarizedSamples { summary: Some(summary), recent: None }) }
+    QuerySeries {
+        labels,
+        samples: SeriesSamples::new(SummarizedSamples { summary: Some(summary), recent: None }),
+    }
 }
 
 /// The summary of a series, and its samples after that.
@@ -191,7 +196,7 @@ pub(crate) struct SummarizedSamples {
 pub(crate) struct RecentSamples {
     pub(crate) kind: SummaryKind,
     pub(crate) start_ms: TimestampMs,
-    pub(crate) source: Arc<dyn SampleSource>,
+    pub(crate) source: SeriesSamples,
 }
 
 impl SampleSource for SummarizedSamples {

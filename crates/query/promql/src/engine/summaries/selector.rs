@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use model::{LabelSet, TimeRange, TimestampMs};
 use storage::{
-    DataChanges, MemoryReservation, QuerySeries, Queryable, ReadBy, SelectRequest, SeriesSet, StorageError,
+    DataChanges, MemoryReservation, QuerySeries, Queryable, ReadBy, SelectRequest, SeriesSamples, SeriesSet,
+    StorageError,
 };
 
 use super::SummarizedSet;
@@ -183,8 +184,10 @@ fn joined(summary: &Summary, kind: SummaryKind, recent: SeriesSet, start_ms: Tim
     let mut series = Vec::with_capacity(summary.series.len());
     for (labels, (samples, source)) in side_by_side(seen.cloned(), selected) {
         let recent = source.map(|source| RecentSamples { kind, start_ms: summary.layout.end_ms, source });
-        series
-            .push(QuerySeries { labels, samples: Arc::new(SummarizedSamples { summary: samples, recent }) });
+        series.push(QuerySeries {
+            labels,
+            samples: SeriesSamples::new(SummarizedSamples { summary: samples, recent }),
+        });
     }
     SeriesSet { series, ..recent }
 }

@@ -10,7 +10,6 @@ use hashbrown::HashMap;
 use model::LabelSet;
 use model::labels::NameFilter;
 use smallvec::SmallVec;
-use storage::MemoryReservation;
 
 use super::element;
 use super::external::note_mismatch;
@@ -20,7 +19,7 @@ use crate::engine::EngineConfig;
 use crate::error::QueryError;
 use crate::exec::blocks::in_blocks;
 use crate::exec::label_ids::{LabelIds, PREFETCHED_ROWS};
-use crate::exec::meter::Meter;
+use crate::exec::meter::{BlockMemory, Meter};
 use crate::exec::step_values::{StepValues, overlap};
 use crate::exec::vector::{ABSENT, NAME_LABELS, SeriesMeta, VectorRow, VectorRows, is_absent, labels_text};
 
@@ -30,6 +29,9 @@ const BLOCK_CELLS: usize = 4096;
 
 /// Something of each row of one side of a match group. Most groups have one or two rows on a side, and there are many groups.
 pub(super) type PerRow<T> = SmallVec<[T; 2]>;
+
+/// Buffers for the labels of two rows.
+type LabelScratch = [Vec<u8>; 2];
 
 /// The rows of both sides that share a match group.
 #[derive(Debug)]
@@ -182,16 +184,17 @@ pub(super) fn evaluate(
     let groups_stay_apart = !(drops_names && matches_names(&binary.matching));
     let parts = in_blocks(groups.len(), block_groups, meter, |block| {
         let mut part = VectorRows::new(left.steps);
-        let mut kept = meter.block_memory();
+        let mut kept = BlockMemory::new(meter);
         let mut may_repeat = false;
+        let mut scratch = LabelScratch::default();
         for index in block {
             groups.get(index + PREFETCHED_ROWS).inspect(|later| matcher.prefetch(later));
-            may_repeat |= matcher.group(&groups[index], &mut part, &mut kept)?;
+            may_repeat |= matcher.group(&groups[index], &mut part, &mut kept, &mut scratch)?;
         }
         if groups_stay_apart && may_repeat {
             part.join_equal(meter)?;
         }
-        meter.keep_block(kept);
+        kept.keep();
         Ok(part)
     })?;
     let mut vector = VectorRows::new(left.steps);
@@ -214,7 +217,8 @@ impl<'a> GroupMatcher<'a> {
         &self,
         group: &MatchGroup,
         out: &mut VectorRows,
-        kept: &mut MemoryReservation,
+        kept: &mut BlockMemory<'_>,
+        scratch: &mut LabelScratch,
     ) -> Result<bool, QueryError> {
         let (many, one) =
             if self.swapped { (&group.right, &group.left) } else { (&group.left, &group.right) };
@@ -227,7 +231,7 @@ impl<'a> GroupMatcher<'a> {
         let mut taken_by_labels: Option<HashMap<LabelSet, StepValues<bool>>> = None;
         let may_collide = many.len() > 1
             && (self.binary.matching.cardinality == MatchCardinality::OneToOne
-                || !self.lose_same_labels(&many_rows));
+                || !self.lose_same_labels(&many_rows, scratch));
         let mut taken = StepValues::default();
         for many_row in &many_rows {
             for one_row in one_rows.iter().filter(|one_row| many_row.is_real || one_row.is_real) {
@@ -236,15 +240,15 @@ impl<'a> GroupMatcher<'a> {
                     continue;
                 }
                 self.meter.check()?;
-                let labels = self.label_result(many_row.labels, one_row.labels);
+                let labels = self.label_result(many_row.labels, one_row.labels, scratch);
                 // A long label of the one side is copied into every row of the many side.
-                kept.grow(labels.unshared_bytes() as u64)?;
+                kept.grow(labels.unshared_bytes())?;
                 if may_collide {
                     let taken = match self.binary.matching.cardinality {
                         MatchCardinality::OneToOne => &mut taken,
                         _ => taken_by_labels.get_or_insert_default().entry(labels.clone()).or_default(),
                     };
-                    kept.grow(taken.widening_bytes(steps.clone()) as u64)?;
+                    kept.grow(taken.widening_bytes(steps.clone()))?;
                     self.take_steps(many_row, one_row, steps.clone(), taken)?;
                 }
                 let drops = self.delays_names && (self.binary.op.drops_name() || self.binary.return_bool);
@@ -398,19 +402,19 @@ impl<'a> GroupMatcher<'a> {
     }
 
     /// Returns the labels of a result, with those that `group_left` or `group_right` takes from the one side.
-    fn label_result(&self, many: &LabelSet, one: &LabelSet) -> LabelSet {
+    fn label_result(&self, many: &LabelSet, one: &LabelSet, scratch: &mut LabelScratch) -> LabelSet {
         if self.binary.matching.include.is_empty() {
             return self.own_labels.apply(many);
         }
-        self.own_labels.apply_with_defaults(many, &self.included_labels.apply(one))
+        self.own_labels.join(many, (&self.included_labels, one), scratch)
     }
 
     /// Returns whether all rows are real and lose the same labels, as the containers of a pod lose one metric name. They then
     /// still differ from one another, and so do their results.
-    fn lose_same_labels(&self, rows: &[SideRow<'_>]) -> bool {
-        let mut lost = rows.iter().map(|row| self.lost_labels.apply(row.labels));
-        let first = lost.next();
-        rows.iter().all(|row| row.is_real) && lost.all(|labels| Some(labels) == first)
+    fn lose_same_labels(&self, rows: &[SideRow<'_>], [of_first, of_row]: &mut LabelScratch) -> bool {
+        let lost = self.lost_labels.read(rows[0].labels, of_first);
+        rows.iter().all(|row| row.is_real)
+            && rows[1..].iter().all(|row| self.lost_labels.read(row.labels, of_row) == lost)
     }
 
     /// Starts loading the labels of a group's first rows into the processor's cache.

@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use model::labels::METRIC_NAME;
 use model::{LabelSet, Matcher};
-use storage::{MemoryReservation, QuerySeries};
+use storage::QuerySeries;
 
 use crate::error::QueryError;
 use crate::exec::blocks::{SERIES_BLOCK, in_blocks};
+use crate::exec::meter::BlockMemory;
 use crate::exec::rows::vector_of_rows;
 use crate::exec::selector::SeriesScan;
 use crate::exec::step_values::StepValues;
@@ -50,7 +51,7 @@ pub(in super::super) fn evaluate(
     };
     let parts = in_blocks(base.series.len(), SERIES_BLOCK, meter, |block| {
         let mut part = VectorRows::new(base.steps);
-        let mut kept = meter.block_memory();
+        let mut kept = BlockMemory::new(meter);
         for row in block {
             meter.check()?;
             if enriched[row] {
@@ -59,7 +60,7 @@ pub(in super::super) fn evaluate(
                 part.push_reserved(base.series[row].clone(), base.rows[row].clone(), &mut kept)?;
             }
         }
-        meter.keep_block(kept);
+        kept.keep();
         Ok(part)
     })?;
     let mut vector = VectorRows::new(base.steps);
@@ -136,7 +137,7 @@ impl InfoJoin<'_> {
         base: &VectorRows,
         row: usize,
         out: &mut VectorRows,
-        kept: &mut MemoryReservation,
+        kept: &mut BlockMemory<'_>,
     ) -> Result<(), QueryError> {
         let series = &base.series[row];
         let metrics = self.winners.get(&series.labels.only(&IDENTIFYING)).map_or(&[][..], Vec::as_slice);
@@ -155,7 +156,7 @@ impl InfoJoin<'_> {
                 continue;
             }
             let labels = self.labels(&series.labels, &winners)?;
-            kept.grow(labels.as_bytes().len() as u64)?;
+            kept.grow(labels.as_bytes().len())?;
             let meta = SeriesMeta { labels, ..series.clone() };
             out.push_reserved(meta, samples.only(|step| by_step.get(step) == Some(&Some(index))), kept)?;
         }

@@ -47,7 +47,12 @@ impl FloatForm {
     /// Appends values that fit this form.
     pub(super) fn write(self, values: &[f64], out: &mut Vec<u8>) {
         match self {
-            Self::Raw => out.extend(values.iter().flat_map(|value| value.to_le_bytes())),
+            Self::Raw => {
+                let start = out.len();
+                out.resize(start + size_of_val(values), 0);
+                let (words, _) = out[start..].as_chunks_mut();
+                words.iter_mut().zip(values).for_each(|(word, value)| *word = value.to_le_bytes());
+            }
             Self::Differences8 => write_differences::<1>(values, out),
             Self::Differences16 => write_differences::<2>(values, out),
             Self::Differences32 => write_differences::<4>(values, out),

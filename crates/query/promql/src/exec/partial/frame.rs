@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use model::LabelSet;
+use model::labels::LabelPacker;
 use model::varint::{ByteCursor, ReadError, push_bytes, push_unsigned};
 use storage::{MemoryError, MemoryReservation, QueryMemory};
 
@@ -241,11 +241,14 @@ fn read_rows(
     }
     let rows = cursor.count(3)?;
     held.grow((rows * size_of::<VectorRow>() + cursor.remaining()) as u64)?;
-    table.series.reserve(rows);
+    let mut sets = LabelPacker::with_capacity(rows);
+    let mut drop_names = Vec::with_capacity(rows);
     for _ in 0..rows {
-        let drop_name = cursor.byte()? & DROP_NAME != 0;
-        let labels = LabelSet::from_bytes(cursor.bytes()?);
-        let labels = labels.map_err(|_| cursor.malformed("invalid label set"))?;
+        drop_names.push(cursor.byte()? & DROP_NAME != 0);
+        sets.push_bytes(cursor.bytes()?).map_err(|_| cursor.malformed("invalid label set"))?;
+    }
+    table.series.reserve(rows);
+    for (labels, drop_name) in sets.finish().into_iter().zip(drop_names) {
         // Checked here, while both are in the processor's cache.
         *is_ascending &= table.series.last().is_none_or(|last| last.labels < labels);
         table.series.push(SeriesMeta { labels, drop_name });
@@ -326,8 +329,8 @@ fn read_end(cursor: &mut ByteCursor<'_>, tables: Vec<PartialTable>) -> Result<Pa
 
 #[cfg(test)]
 mod tests {
-    use model::FloatHistogram;
     use model::histogram::{CounterResetHint, HistogramSpan};
+    use model::{FloatHistogram, LabelSet};
 
     use super::super::SumRow;
     use super::*;

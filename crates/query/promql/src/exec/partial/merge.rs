@@ -19,7 +19,7 @@ use crate::exec::aggregate::state::{
 use crate::exec::evaluator::Evaluator;
 use crate::exec::kahan::{KahanSum, RunningMean};
 use crate::exec::label_ids::LabelIds;
-use crate::exec::meter::Meter;
+use crate::exec::meter::{BlockMemory, Meter};
 use crate::exec::note::EvalNotes;
 use crate::exec::operands::{NodeResult, Operands};
 use crate::exec::vector::{ABSENT, Cell, SeriesMeta, VectorRow, VectorRows, is_absent};
@@ -208,6 +208,7 @@ impl PieceMerger<'_> {
     ) -> Result<Vec<GroupStates<S>>, QueryError> {
         let mut states: Vec<GroupStates<S>> = Vec::new();
         let mut stored = 0;
+        let mut memory = BlockMemory::new(self.meter);
         for TablePiece { first, table } in pieces {
             let VectorRows { series, rows, .. } = std::mem::take(&mut table.rows);
             for (series, row) in series.into_iter().zip(rows) {
@@ -220,7 +221,7 @@ impl PieceMerger<'_> {
                 if bytes > 0 {
                     stored += bytes / size_of::<Option<S>>();
                     self.meter.check_cells(stored)?;
-                    self.meter.charge(bytes)?;
+                    memory.grow(bytes)?;
                     known.widen(steps.clone());
                 }
                 for (state, cells) in known.slice_mut(steps).iter_mut().zip(cells) {
@@ -232,6 +233,7 @@ impl PieceMerger<'_> {
                 }
             }
         }
+        memory.keep();
         Ok(states)
     }
 

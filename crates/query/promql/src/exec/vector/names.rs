@@ -34,33 +34,33 @@ impl VectorRows {
         // Rows that differ in more than their names cannot collide; those are all of one name, as a rule.
         let mut names_differ = false;
         let without_names = NameFilter::without(NAME_LABELS);
-        let mut first: Option<String> = None;
+        let only_names = without_names.inverted();
+        let mut last_names: Option<Vec<u8>> = None;
+        let mut scratch = Vec::new();
         for index in 0..self.series.len() {
             if let Some(later) = self.series.get(index + PREFETCHED_ROWS).filter(|later| choose(later)) {
-                later.labels.prefetch();
+                model::prefetch(later.labels.as_bytes());
             }
             let series = &mut self.series[index];
             if !choose(series) {
                 names_differ = true;
                 continue;
             }
-            let name = series.labels.metric_name();
-            match &first {
-                Some(first) => names_differ |= first != name,
-                None => first = Some(name.to_owned()),
+            let names = only_names.read(&series.labels, &mut scratch);
+            if last_names.as_deref() != Some(names) {
+                names_differ |= last_names.replace(names.to_vec()).is_some();
+                if has_type_or_unit(&series.labels) {
+                    // Without its type or unit, the row may equal one of another part.
+                    meter.note_unmergeable();
+                    names_differ = true;
+                }
             }
-            let extra = has_type_or_unit(&series.labels);
-            if extra {
-                // Without its type or unit, the row may equal one of another part.
-                meter.note_unmergeable();
-                names_differ = true;
-            }
-            if !name.is_empty() || extra {
+            if !names.is_empty() {
                 series.labels = without_names.apply(&series.labels);
             }
             series.drop_name = false;
         }
-        if names_differ && first.is_some() { self.join_equal(meter) } else { Ok(()) }
+        if names_differ && last_names.is_some() { self.join_equal(meter) } else { Ok(()) }
     }
 
     /// Makes labels unique: rows with equal labels become one, unless both have a sample at one step.
