@@ -6,7 +6,7 @@
 //! of clusters; [`difference`] compares the results. [`isolation`] keeps queries apart, and [`wanted`] is what
 //! they ask of the data. [`promqltest`] is the scripts' runner, [`data`] what all of them read from.
 //! [`churn`] and [`slices`] bound the memory of long ranges, and [`summaries`] the samples of long windows.
-//! [`joins`] and [`repeats`] check the work that the planner saves.
+//! [`joins`] and [`repeats`] check the work that the planner saves, and [`heads`] the shortcuts in reading a head.
 //! [`formatting`], [`mutations`], [`parser_corpus`] and [`properties`] test the language without evaluating it.
 
 mod churn;
@@ -16,6 +16,7 @@ mod data;
 mod difference;
 mod divided;
 mod formatting;
+mod heads;
 mod isolation;
 mod joins;
 mod limits;
