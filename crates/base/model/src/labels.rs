@@ -16,6 +16,8 @@ use std::hash::{Hash, Hasher};
 use std::ops::Range;
 use std::sync::Arc;
 
+use hashbrown::HashMap;
+
 pub use self::filter::NameFilter;
 pub use self::packer::LabelPacker;
 pub use self::stored::LabelIter;
@@ -148,16 +150,26 @@ impl LabelSet {
     }
 
     /// Returns how many bytes are freed when this clone is dropped: none while another clone shares them.
-    ///
-    /// Packed sets divide their buffer among all who hold it, so the last one counts all of it.
-    #[inline]
     pub fn unshared_bytes(&self) -> usize {
-        let holders = Arc::strong_count(&self.buffer);
-        if holders > 1 && !self.is_packed() {
-            0
-        } else {
-            (self.buffer.len() + ARC_HEADER_BYTES).div_ceil(holders)
+        if Arc::strong_count(&self.buffer) > 1 { 0 } else { self.buffer.len() + ARC_HEADER_BYTES }
+    }
+
+    /// Returns how many bytes are freed when all these sets are dropped: those of the buffers that nobody else holds.
+    pub fn sum_unshared_bytes<'a>(sets: impl IntoIterator<Item = &'a Self>) -> usize {
+        let mut holders_seen: HashMap<*const u8, usize> = HashMap::new();
+        let mut bytes = 0;
+        for set in sets {
+            if !set.is_packed() || Arc::strong_count(&set.buffer) == 1 {
+                bytes += set.unshared_bytes();
+                continue;
+            }
+            let seen = holders_seen.entry(set.buffer.as_ptr()).or_default();
+            *seen += 1;
+            if *seen == Arc::strong_count(&set.buffer) {
+                bytes += set.buffer.len() + ARC_HEADER_BYTES;
+            }
         }
+        bytes
     }
 
     /// Returns the stored form: stable, usable as a key and on the wire.

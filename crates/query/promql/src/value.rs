@@ -100,6 +100,16 @@ pub enum QueryValue {
 }
 
 impl QueryValue {
+    /// Gives each series' labels an allocation of their own, since a cache may keep a few of them. That frees their buffers.
+    pub(crate) fn unpack_labels(&mut self) {
+        let unpack = |labels: &mut LabelSet| *labels = labels.clone().unpack();
+        match self {
+            Self::Scalar { .. } | Self::String { .. } => {}
+            Self::Vector(samples) => samples.iter_mut().for_each(|sample| unpack(&mut sample.labels)),
+            Self::Matrix(series) => series.iter_mut().for_each(|one| unpack(&mut one.labels)),
+        }
+    }
+
     /// Returns the size of a copy that outlives the query, which may be the last to hold its labels and histograms.
     pub fn kept_bytes(&self) -> u64 {
         match self {

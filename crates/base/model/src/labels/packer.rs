@@ -127,11 +127,12 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_counts_until_its_last_set_is_unpacked() {
+    fn a_buffer_counts_whole_for_those_who_alone_hold_it() {
         let mut packer = LabelPacker::default();
         (0..4).for_each(|_| packer.push_valid(b"\x01a\x01b"));
         let mut sets = packer.finish();
-        assert_eq!(sets.iter().map(LabelSet::unshared_bytes).sum::<usize>(), 16 + ARC_HEADER_BYTES);
+        assert_eq!(LabelSet::sum_unshared_bytes(&sets), 16 + ARC_HEADER_BYTES);
+        assert_eq!(LabelSet::sum_unshared_bytes(&sets.clone()), 0);
         sets.truncate(1);
         assert_eq!(sets[0].unshared_bytes(), 16 + ARC_HEADER_BYTES);
         assert_eq!(sets.remove(0).unpack().unshared_bytes(), 4 + ARC_HEADER_BYTES);

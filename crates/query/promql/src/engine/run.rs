@@ -247,6 +247,7 @@ impl QueryRun<'_> {
         let execution = on_workers(self.budget.work_pool(), inputs.workers(&expr), move || {
             let mut execution = exec::execute(&expr, inputs, &config, &budget, counts_steps)?;
             // The inputs are gone, so the value does not share its labels any more.
+            execution.value.unpack_labels();
             execution.memory.resize(execution.value.size_bytes())?;
             Ok(execution)
         });

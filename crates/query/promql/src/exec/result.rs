@@ -1,4 +1,4 @@
-//! Converts tables to query results. Caches keep those, so their labels are unpacked.
+//! Converts tables to query results.
 
 use model::{LabelSet, TimestampMs};
 use storage::Samples;
@@ -11,9 +11,7 @@ use crate::value::{MatrixSeries, QueryValue, VectorSample};
 /// Returns the size in bytes of a table's result.
 pub(super) fn size_bytes(vector: &VectorRows) -> usize {
     let points = vector.samples() * size_of::<(TimestampMs, f64)>();
-    let packed = vector.series.iter().map(|series| &series.labels).filter(|labels| labels.is_packed());
-    let labels: usize = packed.map(|labels| labels.as_bytes().len()).sum();
-    points + labels + vector.series.len() * size_of::<MatrixSeries>().max(size_of::<VectorSample>())
+    points + vector.series.len() * size_of::<MatrixSeries>().max(size_of::<VectorSample>())
 }
 
 /// Returns the result of an instant query, in the table's order.
@@ -22,7 +20,7 @@ pub(super) fn vector(vector: VectorRows, time_ms: TimestampMs) -> QueryValue {
     for (series, row) in vector.series.into_iter().zip(vector.rows).filter(|(_, row)| row.has(0)) {
         let value = row.floats.get(0).copied().unwrap_or(0.0);
         samples.push(VectorSample {
-            labels: series.labels.unpack(),
+            labels: series.labels,
             time_ms,
             value,
             histogram: row.histogram(0).cloned(),
@@ -39,7 +37,7 @@ pub(super) fn matrix(vector: VectorRows, grid: StepGrid) -> QueryValue {
         points.extend(row.floats.iter().map(|(step, value)| (grid.time(step), *value)));
         let histograms =
             row.histograms().map(|(step, histogram)| (grid.time(step), histogram.clone())).collect();
-        series.push(MatrixSeries { labels: meta.labels.unpack(), points, histograms });
+        series.push(MatrixSeries { labels: meta.labels, points, histograms });
     }
     series.sort_by(|a, b| a.labels.cmp(&b.labels));
     QueryValue::Matrix(series)

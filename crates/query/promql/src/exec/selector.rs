@@ -191,7 +191,7 @@ impl SeriesScan<'_> {
                 let samples = histograms.iter().map(|(_, histogram)| histogram_samples(histogram));
                 self.meter.hold(points.len() + samples.sum::<usize>())?;
                 if !points.is_empty() || !histograms.is_empty() {
-                    let one = MatrixSeries { labels: series.labels.clone().unpack(), points, histograms };
+                    let one = MatrixSeries { labels: series.labels.clone(), points, histograms };
                     kept.grow(one.size_bytes())?;
                     part.push(one);
                 }

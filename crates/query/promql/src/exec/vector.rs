@@ -155,7 +155,7 @@ impl VectorRows {
 
     /// Returns the size of the table in bytes, without shared labels and histograms.
     pub(super) fn size_bytes(&self) -> u64 {
-        let labels: usize = self.series.iter().map(|series| series.labels.unshared_bytes()).sum();
+        let labels = LabelSet::sum_unshared_bytes(self.series.iter().map(|series| &series.labels));
         let rows: usize = self.rows.iter().map(VectorRow::unshared_bytes).sum();
         (labels + rows + self.series.capacity() * size_of::<SeriesMeta>()) as u64
     }

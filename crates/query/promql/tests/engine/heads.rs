@@ -16,7 +16,7 @@ use seeded_random::{RandomNumbers, choose_seed};
 use selection::{ExternalLabels, SelectOnlyStorage, SelectedPart, SeriesSelector, merge_heads};
 use storage::{QueryMemory, Queryable, SelectRequest, SeriesSet, StorageError, WantedSamples};
 
-use crate::divided::divided;
+use crate::divided::{divided, elsewhere};
 
 const INTERVAL_MS: i64 = 15_000;
 const ROUNDS: i64 = 6;
@@ -196,4 +196,23 @@ async fn a_head_answers_like_a_list_of_its_samples() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn unpacking_an_answer_takes_no_more_of_the_limit_of_a_query() {
+    let mut lists = MemoryStorage::default();
+    for pod in 0..1000 {
+        for minute in 0..40 {
+            lists
+                .append(label_pod("gauge", pod), TimestampMs(minute * 60_000), SampleValue::Float(1.0))
+                .unwrap();
+        }
+    }
+    let data = elsewhere(lists.snapshot(), &Engine::new(EngineConfig::default()));
+    // The received rows take 1.2 MB, their table as much, and the answer's points 0.7. Another copy of the labels would take 0.75.
+    let engine = Engine::new(EngineConfig { memory_bytes_max: 3_400_000, ..EngineConfig::default() });
+    let options = QueryOptions::default();
+    let graph =
+        engine.range(data, "gauge > 0", TimestampMs(0), TimestampMs(39 * 60_000), 60_000, &options).await;
+    assert!(matches!(graph.unwrap().value, QueryValue::Matrix(series) if series.len() == 1000));
 }
