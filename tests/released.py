@@ -102,7 +102,7 @@ def find_differences(norn: Path, release: Path, command: str) -> list[str]:
         except NoAnswer as error:
             differences.append(f"{error}; its log ends with:\n{servers.log('norn')[-2000:]}")
         finally:
-            servers.interrupt()
+            servers.terminate()
     return differences
 
 

@@ -43,7 +43,7 @@ def check(servers: Servers, norn: str) -> None:
     servers.wait("Norn", lambda: client.get(f"{URL}/-/ready"))
     client.get(f"{URL}/v1/metrics", json.dumps(export).encode(), {"Content-Type": "application/json"})
     servers.wait("a merge", has_merged)
-    servers.interrupt("first")
+    servers.terminate("first")
     assert "lacks a capability" not in servers.log("first")
     assert run(servers, norn, "bucket", "verify", "--all", BUCKET)
     assert run(servers, norn, "recover", "bucket", BUCKET, "--yes")

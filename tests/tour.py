@@ -54,7 +54,7 @@ class Tour:
 
     def start_server(self, command: str, shown: str) -> None:
         if "norn" in self.servers.running:
-            self.servers.interrupt("norn")
+            self.servers.stop("norn", how=signal.SIGINT)
         self.servers.file("norn.log", "")
         server = self.servers.spawn("norn", shlex.split(command))
         pids = dict(PROCESS_ROW.findall(wait_for(shown, lambda: (server.poll() is None, self.servers.log("norn")))))

@@ -32,10 +32,10 @@ class Servers(Processes):
         variables |= {"MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
         return self.spawn("minio", [*wrapper, os.environ["NORN_TEST_MINIO"], "server", folder, f"--address={address}"], variables)
 
-    def interrupt(self, *names: str) -> None:
-        """Stops processes in turn, as Ctrl-C does. That lets `norn cluster` stop its own."""
+    def terminate(self, *names: str) -> None:
+        """Stops processes in turn and gracefully, which lets `norn cluster` stop its own. A background job may ignore SIGINT."""
         for name in names or list(self.running):
-            self.stop(name, how=signal.SIGINT)
+            self.stop(name, how=signal.SIGTERM)
 
     def read_logs(self) -> str:
         """Returns the logs of all processes so far, in the order of their starts."""
@@ -71,4 +71,4 @@ def open_terminal(norn: str) -> Iterator[Servers]:
                 print(f"--- {' '.join(command)}", *servers.log(name).splitlines()[-20:], sep="\n")
             raise
         finally:
-            servers.interrupt()
+            servers.terminate()
