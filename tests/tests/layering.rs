@@ -75,7 +75,19 @@ const LAYERS: [&[&str]; 15] = [
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 12] = [
+const EXCEPTIONS: [LayerException; 14] = [
+    LayerException {
+        from: "promql",
+        to: "head",
+        kind: DependencyKind::Dev,
+        reason: "a test compares answers over a real head with those over plain lists",
+    },
+    LayerException {
+        from: "promql",
+        to: "selection",
+        kind: DependencyKind::Dev,
+        reason: "that test merges the head's series as an ingester does",
+    },
     LayerException {
         from: "promql",
         to: "promql_script",
