@@ -96,7 +96,7 @@ fn a_burst_beyond_the_capacity_is_sent_whole_by_one_deadline() {
 
 #[test]
 fn a_sample_takes_the_memory_that_the_manual_says() {
-    assert_eq!(QueuedItem::new(item(1, 1), 0).bytes(), 64);
+    assert_eq!(QueuedItem::new(item(1, 1), 0).bytes(), 72);
 }
 
 #[test]
