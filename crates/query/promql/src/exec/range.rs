@@ -14,7 +14,6 @@ mod intervals;
 mod mixed;
 mod over_time;
 mod pace;
-mod plain;
 mod regression;
 mod samples;
 mod start_time;
@@ -28,7 +27,6 @@ use storage::Samples;
 use self::cursor::WindowCursor;
 use self::intervals::{CoveredIntervals, IntervalWindows};
 use self::pace::BudgetCheck;
-use self::plain::PlainWindows;
 use self::samples::{HistogramSeries, HistogramsSeen, row_histograms};
 pub(super) use self::samples::{split, without_hint};
 use super::blocks::{SERIES_BLOCK, in_blocks};
@@ -162,17 +160,14 @@ impl<'a> RangeCall<'a> {
             self.fill_mixed(self.range.samples.metric_name(index), buffer, histograms, intervals, &mut row)?;
             return Ok(row);
         }
-        let near = self.steps_near(&buffer.timestamps, &[]);
-        let plain = PlainWindows::new(buffer, &self.range.reference, &self.grid, near.clone());
-        let floats = match (self.kind, plain.filter(|_| intervals.is_none() && self.scalars.is_empty())) {
-            (FunctionKind::SumOverTime, _) if self.range.reference.mode.is_none() => {
-                let mut sums = over_time::GrowingSum::default();
-                self.floats(buffer, near, intervals, |window| Some(sums.advance(window)))?
-            }
-            // Most queries ask for a rate: it gets a loop of its own, into which it is inlined.
-            (FunctionKind::Rate, Some(windows)) => self.plain_floats(windows, near, counter::rate)?,
-            (_, Some(windows)) => self.plain_floats(windows, near, self.compute)?,
-            (_, None) => self.floats(buffer, near, intervals, self.compute)?,
+        // Most queries ask for a rate: it gets a loop of its own, into which it is inlined.
+        let floats = if self.kind == FunctionKind::Rate && self.range.reference.mode.is_none() {
+            self.floats(buffer, intervals, counter::rate)?
+        } else if self.kind == FunctionKind::SumOverTime && self.range.reference.mode.is_none() {
+            let mut sums = over_time::GrowingSum::default();
+            self.floats(buffer, intervals, |window| Some(sums.advance(window)))?
+        } else {
+            self.floats(buffer, intervals, self.compute)?
         };
         if matches!(self.kind, FunctionKind::Rate | FunctionKind::Increase)
             && self.has_overlap(&buffer.timestamps, &buffer.start_timestamps)
@@ -221,32 +216,10 @@ impl<'a> RangeCall<'a> {
         hull(reference.steps_near(floats, &self.grid), reference.steps_near(histograms, &self.grid))
     }
 
-    /// Returns the results for a series of the usual kind, at the steps near its samples.
-    fn plain_floats(
-        &self,
-        mut windows: PlainWindows<'_>,
-        near: std::ops::Range<usize>,
-        mut compute: impl FnMut(&RangeWindow<'_>) -> Option<f64>,
-    ) -> Result<StepValues<f64>, QueryError> {
-        let mut pace = BudgetCheck::new(self.meter);
-        let mut floats = StepValues::new(near);
-        for result in floats.as_mut_slice() {
-            let Some(window) = windows.advance() else { continue };
-            if !pace.goes_on(window.times.len(), 0) {
-                break;
-            }
-            if let Some(value) = compute(&window) {
-                *result = value;
-            }
-        }
-        pace.end().map(|()| floats)
-    }
-
-    /// Returns the results for any series without histograms, at the steps near its samples.
+    /// Returns the results for a series without histograms.
     fn floats(
         &self,
         samples: &Samples,
-        near: std::ops::Range<usize>,
         intervals: Option<IntervalWindows>,
         mut compute: impl FnMut(&RangeWindow<'_>) -> Option<f64>,
     ) -> Result<StepValues<f64>, QueryError> {
@@ -254,6 +227,7 @@ impl<'a> RangeCall<'a> {
         let mut pace = BudgetCheck::new(self.meter);
         let mut cursor = WindowCursor::new(&samples.timestamps, reference);
         let falls = falls(&samples.floats);
+        let near = self.steps_near(&samples.timestamps, &[]);
         let mut floats = StepValues::new(near.clone());
         for (step, result) in near.zip(floats.as_mut_slice()) {
             let step_time = self.grid.time(step);
