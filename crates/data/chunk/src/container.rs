@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use model::varint::ByteCursor;
-use model::{Samples, TimestampMs};
+use model::{Samples, TimeRange, TimestampMs};
 
 use crate::bits::BitReader;
 use crate::{ChunkError, OpenChunk, hidden, open, sealed, wide};
@@ -29,6 +29,20 @@ impl EncodedChunk {
     pub fn visible_from(self, start_ms: TimestampMs) -> Self {
         debug_assert!(start_ms <= self.end_ms, "a chunk has a visible sample");
         Self { start_ms: self.start_ms.max(start_ms), ..self }
+    }
+}
+
+/// What a chunk's bytes hold, however much of it was decoded.
+pub(crate) struct ChunkExtent {
+    pub(crate) samples: usize,
+    /// From the first sample to the last.
+    pub(crate) times: TimeRange,
+}
+
+impl ChunkExtent {
+    /// Takes all timestamps of a chunk, which has at least one.
+    pub(crate) fn from_timestamps(all: &[TimestampMs]) -> Self {
+        Self { samples: all.len(), times: TimeRange::new(all[0], all[all.len() - 1]) }
     }
 }
 
@@ -74,11 +88,20 @@ pub fn encode(timestamps: &[TimestampMs], values: &[f64]) -> EncodedChunk {
 /// # Errors
 /// [`ChunkError`] with the offset when the bytes are damaged or of an unknown encoding.
 pub fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkError> {
+    decode_needed(data, TimeRange::ALL, out).map(drop)
+}
+
+/// Like [`decode`], but a sealed chunk of floats leaves out the samples outside a range. The checksum still covers all of them.
+pub(crate) fn decode_needed(
+    data: &[u8],
+    range: TimeRange,
+    out: &mut Samples,
+) -> Result<ChunkExtent, ChunkError> {
     let (encoding, body) = open_container(data)?;
     let before = out.len();
-    let result = read_body(encoding, body, out);
+    let result = read_body(encoding, body, range, out);
     match result {
-        Ok(()) => out.complete_columns(),
+        Ok(_) => out.complete_columns(),
         Err(_) => {
             // The columns may differ in length.
             out.timestamps.truncate(before);
@@ -89,23 +112,31 @@ pub fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkError> {
     result
 }
 
-fn read_body(encoding: ChunkEncoding, body: &[u8], out: &mut Samples) -> Result<(), ChunkError> {
+fn read_body(
+    encoding: ChunkEncoding,
+    body: &[u8],
+    range: TimeRange,
+    out: &mut Samples,
+) -> Result<ChunkExtent, ChunkError> {
+    let start = out.len();
     if encoding == ChunkEncoding::Hidden {
-        return hidden::read_samples(body, out);
+        hidden::read_samples(body, out)?;
+        return Ok(ChunkExtent::from_timestamps(&out.timestamps[start..]));
     }
     let (cursor, samples) = count_samples(body)?;
     out.timestamps.reserve(samples);
     out.floats.reserve(samples);
     match encoding {
-        ChunkEncoding::Sealed => sealed::read_samples(cursor, samples, &mut out.timestamps, &mut out.floats),
+        ChunkEncoding::Sealed => return sealed::read_samples(cursor, samples, range, out),
         ChunkEncoding::Open => {
             let bits = bits_behind(&cursor, body);
-            open::read_samples(bits, samples, &mut out.timestamps, &mut out.floats)
+            open::read_samples(bits, samples, &mut out.timestamps, &mut out.floats)?;
         }
-        ChunkEncoding::OpenWide => wide::read_open(cursor, samples, out),
-        ChunkEncoding::SealedWide => wide::read_sealed(cursor, samples, out),
+        ChunkEncoding::OpenWide => wide::read_open(cursor, samples, out)?,
+        ChunkEncoding::SealedWide => wide::read_sealed(cursor, samples, out)?,
         ChunkEncoding::Hidden => unreachable!("it was read above"),
     }
+    Ok(ChunkExtent::from_timestamps(&out.timestamps[start..]))
 }
 
 /// Reads the sample count of a body, and returns a cursor after it.

@@ -4,6 +4,8 @@
 //! multiples of a page size and steady rates both become small codes. One equal remainder is stored once. Blocks of 64
 //! codes are packed at the width that costs least; codes too wide for it are patched. All arithmetic wraps.
 
+use std::ops::Range;
+
 use model::TimestampMs;
 use model::varint::{ByteCursor, push_signed, push_unsigned, unsigned_len, unzigzag, zigzag};
 
@@ -101,53 +103,88 @@ pub(crate) fn read<T: StreamInteger>(
     count: usize,
     out: &mut Vec<T>,
 ) -> Result<(), ChunkError> {
-    let header = cursor.byte()?;
-    let order = header & ORDER_MASK;
-    if order > ORDER_MAX || header > ORDER_MASK | FLAG_CONSTANT | FLAG_DIVISOR || usize::from(order) >= count
-    {
-        return Err(cursor.malformed("the header of an integer stream is unknown").into());
-    }
-    let mut firsts = [0; ORDER_MAX as usize];
-    for first in firsts.iter_mut().take(usize::from(order)) {
-        *first = cursor.signed()?;
-    }
-    let centre = cursor.signed()?;
-    let start = out.len();
-    let rests = count - usize::from(order);
-    if header & FLAG_CONSTANT != 0 && order == 1 {
-        // Fast path for the timestamps of nearly all chunks.
-        let integers = (0..count as i64).map(|at| firsts[0].wrapping_add(at.wrapping_mul(centre)));
-        out.extend(integers.map(T::from_integer));
-        return Ok(());
-    }
-    if header & FLAG_CONSTANT != 0 {
-        out.resize(start + rests, T::from_integer(centre));
-    } else {
-        let divisor = if header & FLAG_DIVISOR == 0 { 1 } else { cursor.unsigned()? as i64 };
-        let mut codes = [0; BLOCK_LEN];
-        for at in (0..rests).step_by(BLOCK_LEN) {
-            let block = &mut codes[..BLOCK_LEN.min(rests - at)];
-            read_block(cursor, block)?;
-            let integers =
-                block.iter().map(|code| unzigzag(*code).wrapping_mul(divisor).wrapping_add(centre));
-            out.extend(integers.map(T::from_integer));
-        }
-    }
-    for first in firsts[..usize::from(order)].iter().rev() {
-        accumulate(*first, start, out);
-    }
-    Ok(())
+    StreamReader::open(cursor, count)?.read(cursor, 0..count, out)
 }
 
-/// Turns the differences after `start` into the integers that begin with `first`; there is one more of these.
-fn accumulate<T: StreamInteger>(first: i64, start: usize, out: &mut Vec<T>) {
-    let mut sum = first;
-    for value in &mut out[start..] {
-        let next = sum.wrapping_add(value.integer());
-        *value = T::from_integer(sum);
-        sum = next;
+/// A stream whose header has been read.
+pub(crate) struct StreamReader {
+    header: u8,
+    count: usize,
+    /// The first integer and the first difference, as far as the order of differencing needs them.
+    firsts: [i64; ORDER_MAX as usize],
+    centre: i64,
+}
+
+impl StreamReader {
+    /// Reads the header of a stream of `count` integers, at least one.
+    pub(crate) fn open(cursor: &mut ByteCursor<'_>, count: usize) -> Result<Self, ChunkError> {
+        let header = cursor.byte()?;
+        let order = header & ORDER_MASK;
+        if order > ORDER_MAX
+            || header > ORDER_MASK | FLAG_CONSTANT | FLAG_DIVISOR
+            || usize::from(order) >= count
+        {
+            return Err(cursor.malformed("the header of an integer stream is unknown").into());
+        }
+        let mut firsts = [0; ORDER_MAX as usize];
+        for first in firsts.iter_mut().take(usize::from(order)) {
+            *first = cursor.signed()?;
+        }
+        Ok(Self { header, count, firsts, centre: cursor.signed()? })
     }
-    out.push(T::from_integer(sum));
+
+    /// Returns the first integer and the step, if all steps are equal. So it is with the timestamps of nearly all chunks.
+    pub(crate) fn as_progression(&self) -> Option<(i64, i64)> {
+        match (self.header & FLAG_CONSTANT != 0, self.header & ORDER_MASK) {
+            (true, 0) => Some((self.centre, 0)),
+            (true, 1) => Some((self.firsts[0], self.centre)),
+            _ => None,
+        }
+    }
+
+    /// Appends the integers at some positions, and moves the cursor behind the whole stream.
+    pub(crate) fn read<T: StreamInteger>(
+        self,
+        cursor: &mut ByteCursor<'_>,
+        wanted: Range<usize>,
+        out: &mut Vec<T>,
+    ) -> Result<(), ChunkError> {
+        if let Some((first, step)) = self.as_progression() {
+            out.extend(wanted.map(|at| T::from_integer(first.wrapping_add((at as i64).wrapping_mul(step)))));
+            return Ok(());
+        }
+        let Self { header, count, firsts: [first, mut difference], centre } = self;
+        let order = usize::from(header & ORDER_MASK);
+        let has_blocks = header & FLAG_CONSTANT == 0;
+        let divisor = if has_blocks && header & FLAG_DIVISOR != 0 { cursor.unsigned()? as i64 } else { 1 };
+        let start = out.len();
+        let mut last = first.wrapping_add(difference);
+        out.extend([first, last].into_iter().take(order.min(wanted.end)).map(T::from_integer));
+        let mut codes = [0; BLOCK_LEN];
+        // Each integer depends on those before it, so only those after the wanted ones can be skipped.
+        for at in (order..count).step_by(BLOCK_LEN) {
+            let codes = &mut codes[..BLOCK_LEN.min(wanted.end.saturating_sub(at))];
+            if has_blocks {
+                read_block(cursor, BLOCK_LEN.min(count - at), codes)?;
+            }
+            let rests = codes.iter().map(|code| unzigzag(*code).wrapping_mul(divisor).wrapping_add(centre));
+            match order {
+                0 => out.extend(rests.map(T::from_integer)),
+                1 => out.extend(rests.map(|rest| T::from_integer(add_to(&mut last, rest)))),
+                _ => out.extend(
+                    rests.map(|rest| T::from_integer(add_to(&mut last, add_to(&mut difference, rest)))),
+                ),
+            }
+        }
+        out.drain(start..start + wanted.start);
+        Ok(())
+    }
+}
+
+/// Adds to a running sum, and returns it.
+fn add_to(sum: &mut i64, term: i64) -> i64 {
+    *sum = sum.wrapping_add(term);
+    *sum
 }
 
 fn differences(integers: &[i64]) -> Vec<i64> {
@@ -240,14 +277,17 @@ fn write_block(codes: &[u64], out: &mut Vec<u8>) {
     }
 }
 
-fn read_block(cursor: &mut ByteCursor<'_>, codes: &mut [u64]) -> Result<(), ChunkError> {
+/// Reads the first codes of a block that has `len`, and moves the cursor behind all of them.
+fn read_block(cursor: &mut ByteCursor<'_>, len: usize, codes: &mut [u64]) -> Result<(), ChunkError> {
     let header = cursor.byte()?;
     let width = u32::from(header & WIDTH_MASK);
     if width > 64 {
         return Err(cursor.malformed("a block is wider than 64 bits").into());
     }
-    let packed = cursor.take((codes.len() * width as usize).div_ceil(8))?;
-    unpack(packed, width, codes);
+    let packed = cursor.take((len * width as usize).div_ceil(8))?;
+    if !codes.is_empty() {
+        unpack(packed, width, codes);
+    }
     if header & FLAG_PATCHES == 0 {
         return Ok(());
     }
@@ -255,13 +295,17 @@ fn read_block(cursor: &mut ByteCursor<'_>, codes: &mut [u64]) -> Result<(), Chun
     for _ in 0..patches {
         let position = usize::from(cursor.byte()?);
         let high = cursor.unsigned()?;
-        let code = codes.get_mut(position).ok_or_else(|| cursor.malformed("a patch is past its block"))?;
-        *code |= high.checked_shl(width).unwrap_or(0);
+        if position >= len {
+            return Err(cursor.malformed("a patch is past its block").into());
+        }
+        if let Some(code) = codes.get_mut(position) {
+            *code |= high.checked_shl(width).unwrap_or(0);
+        }
     }
     Ok(())
 }
 
-/// Unpacks codes of one width, lowest bits first. `packed` holds exactly their bytes.
+/// Unpacks the first codes of a block, which have one width, lowest bits first.
 fn unpack(packed: &[u8], width: u32, codes: &mut [u64]) {
     // Sixteen bytes of slack, so that the last code is read like the first.
     let mut padded = [0u8; BLOCK_LEN * 8 + 16];
@@ -300,6 +344,13 @@ mod tests {
         let mut cursor = ByteCursor::new(&bytes);
         assert_eq!(read(&mut cursor, integers.len(), &mut back), Ok(()));
         assert_eq!((back[0], &back[1..], cursor.remaining()), (7, integers, 0));
+        for wanted in (0..=integers.len()).map(|end| end / 2..end) {
+            let mut part = vec![7];
+            let mut cursor = ByteCursor::new(&bytes);
+            let stream = StreamReader::open(&mut cursor, integers.len()).unwrap();
+            stream.read(&mut cursor, wanted.clone(), &mut part).unwrap();
+            assert_eq!((part[0], &part[1..], cursor.remaining()), (7, &integers[wanted], 0));
+        }
         bytes
     }
 

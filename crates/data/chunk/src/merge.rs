@@ -1,8 +1,10 @@
 //! Reading several chunks of one series as one run of samples.
 
-use model::{Samples, TimestampMs};
+use model::{Samples, TimeRange, TimestampMs};
 
-use crate::{ChunkError, EncodedChunk, decode};
+use crate::container::{ChunkExtent, decode_needed};
+use crate::sealed::find_positions;
+use crate::{ChunkError, EncodedChunk};
 
 /// Appends the samples within the closed range `[start_ms, end_ms]` in time order, each timestamp once. Ignores
 /// the samples that `out` already holds.
@@ -18,11 +20,12 @@ pub fn read_merged(
     end_ms: TimestampMs,
     out: &mut Samples,
 ) -> Result<(), ChunkError> {
+    let range = TimeRange::new(start_ms, end_ms);
     let wanted = || chunks.iter().filter(|chunk| chunk.start_ms <= end_ms && chunk.end_ms >= start_ms);
     let is_ordered = wanted().zip(wanted().skip(1)).all(|(chunk, next)| chunk.end_ms < next.start_ms);
     let before = out.len();
     let result = if is_ordered {
-        wanted().try_for_each(|chunk| read_checked(chunk, out))
+        wanted().try_for_each(|chunk| read_checked(chunk, range, out))
     } else {
         read_unordered(&wanted().collect::<Vec<_>>(), out)
     };
@@ -30,28 +33,22 @@ pub fn read_merged(
         out.truncate(before);
         return result;
     }
-    let read = &out.timestamps[before..];
-    let end = read.partition_point(|time_ms| *time_ms <= end_ms);
-    // An empty range may fall within a chunk; then the start is after the end.
-    let first = read.partition_point(|time_ms| *time_ms < start_ms).min(end);
-    out.truncate(before + end);
-    out.remove(before..before + first);
+    let within = find_positions(&out.timestamps[before..], range);
+    out.truncate(before + within.end);
+    out.remove(before..before + within.start);
     Ok(())
 }
 
-/// Decodes a chunk without its hidden samples and checks it against its description, on which the order of the result
-/// depends.
-fn read_checked(chunk: &EncodedChunk, out: &mut Samples) -> Result<(), ChunkError> {
+/// Decodes at least a range of a chunk, without its hidden samples. Checks it against its description, on which the order of the
+/// result depends.
+fn read_checked(chunk: &EncodedChunk, range: TimeRange, out: &mut Samples) -> Result<(), ChunkError> {
     let start = out.len();
-    decode(&chunk.data, out)?;
-    let read = &out.timestamps[start..];
-    let first = read[0];
-    let last = read[read.len() - 1];
-    if first > chunk.start_ms || last != chunk.end_ms || read.len() != chunk.samples as usize {
-        return Err(ChunkError::Mismatch { samples: read.len(), start_ms: first, end_ms: last });
+    let ChunkExtent { samples, times } = decode_needed(&chunk.data, range, out)?;
+    if times.start > chunk.start_ms || times.end != chunk.end_ms || samples != chunk.samples as usize {
+        return Err(ChunkError::Mismatch { samples, start_ms: times.start, end_ms: times.end });
     }
-    if first < chunk.start_ms {
-        let hidden = read.partition_point(|time_ms| *time_ms < chunk.start_ms);
+    if times.start < chunk.start_ms {
+        let hidden = out.timestamps[start..].partition_point(|time_ms| *time_ms < chunk.start_ms);
         out.remove(start..start + hidden);
     }
     Ok(())
@@ -63,7 +60,7 @@ fn read_unordered(chunks: &[&EncodedChunk], out: &mut Samples) -> Result<(), Chu
     let mut positions: Vec<(TimestampMs, usize, usize)> = Vec::new();
     for (index, chunk) in chunks.iter().enumerate() {
         let before = all.len();
-        read_checked(chunk, &mut all)?;
+        read_checked(chunk, TimeRange::ALL, &mut all)?;
         positions.extend((before..all.len()).map(|at| (all.timestamps[at], index, at)));
     }
     positions.sort_unstable();

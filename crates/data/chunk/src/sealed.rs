@@ -3,10 +3,14 @@
 //! Timestamps are integers as they are. Values become integers where they are decimals, with the few that are not kept
 //! raw; else they are one constant, or XORed. See "Sealed encoding" in `docs/formats/chunk.md`.
 
-use model::TimestampMs;
+use std::ops::Range;
+
 use model::varint::{ByteCursor, push_unsigned};
+use model::{Samples, TimeRange, TimestampMs};
 
 use crate::bits::BitReader;
+use crate::container::ChunkExtent;
+use crate::ints::StreamReader;
 use crate::{ChunkError, decimal, ints, xor};
 
 /// The low four bits of a value stream's first byte; the high four hold the decimal exponent, else zero.
@@ -91,48 +95,79 @@ fn write_decimals(values: &[f64], exponent: u8, out: &mut Vec<u8>) {
     }
 }
 
-/// Appends the samples of a sealed chunk's payload after the number of samples.
+/// Appends the samples within a range, from a sealed chunk's payload after the number of samples.
 pub(crate) fn read_samples(
     mut cursor: ByteCursor<'_>,
     samples: usize,
-    timestamps: &mut Vec<TimestampMs>,
-    values: &mut Vec<f64>,
-) -> Result<(), ChunkError> {
-    read_timestamps(&mut cursor, samples, timestamps)?;
-    read_values(&mut cursor, samples, values)?;
-    Ok(cursor.finish()?)
+    range: TimeRange,
+    out: &mut Samples,
+) -> Result<ChunkExtent, ChunkError> {
+    let (extent, wanted) = read_timestamps(&mut cursor, samples, range, &mut out.timestamps)?;
+    read_values(&mut cursor, samples, wanted, &mut out.floats)?;
+    cursor.finish()?;
+    Ok(extent)
 }
 
-/// Appends this many timestamps, which ascend.
+/// Appends those of this many ascending timestamps that are within a range. Returns the extent of all, and the positions of those.
 pub(crate) fn read_timestamps(
     cursor: &mut ByteCursor<'_>,
     samples: usize,
+    range: TimeRange,
     timestamps: &mut Vec<TimestampMs>,
-) -> Result<(), ChunkError> {
-    let start = timestamps.len();
-    ints::read(cursor, samples, timestamps)?;
-    // No early exit, so that several are compared at a time.
-    if timestamps[start..].windows(2).fold(true, |ascend, pair| ascend & (pair[0] < pair[1])) {
-        Ok(())
-    } else {
-        Err(cursor.malformed("timestamps are not ascending").into())
+) -> Result<(ChunkExtent, Range<usize>), ChunkError> {
+    let stream = StreamReader::open(cursor, samples)?;
+    if let Some((first, step @ 1..)) = stream.as_progression()
+        && let Some(last) = step.checked_mul(samples as i64 - 1).and_then(|length| first.checked_add(length))
+    {
+        // The positions follow from the step, so no other timestamp is computed.
+        let steps_to = |time: i64| ((time.min(last) - first) / step) as usize;
+        let before = if range.start.0 <= first { 0 } else { steps_to(range.start.0 - 1) + 1 };
+        let end = if range.end.0 < first { 0 } else { steps_to(range.end.0) + 1 };
+        let wanted = before.min(end)..end;
+        stream.read(cursor, wanted.clone(), timestamps)?;
+        return Ok((ChunkExtent { samples, times: TimeRange::from_ms(first, last) }, wanted));
     }
+    let start = timestamps.len();
+    stream.read(cursor, 0..samples, timestamps)?;
+    let all = &timestamps[start..];
+    // No early exit, so that several are compared at a time.
+    if !all.windows(2).fold(true, |ascend, pair| ascend & (pair[0] < pair[1])) {
+        return Err(cursor.malformed("timestamps are not ascending").into());
+    }
+    let extent = ChunkExtent::from_timestamps(all);
+    let wanted = find_positions(all, range);
+    keep_positions(timestamps, start, wanted.clone());
+    Ok((extent, wanted))
 }
 
-/// Appends this many values of a stream.
+/// Returns where those of some ascending timestamps are that lie within a range.
+pub(crate) fn find_positions(timestamps: &[TimestampMs], range: TimeRange) -> Range<usize> {
+    let end = timestamps.partition_point(|time_ms| *time_ms <= range.end);
+    timestamps[..end].partition_point(|time_ms| *time_ms < range.start)..end
+}
+
+/// Keeps only some positions of what was appended to a column from `start` on.
+fn keep_positions<T>(column: &mut Vec<T>, start: usize, wanted: Range<usize>) {
+    column.truncate(start + wanted.end);
+    column.drain(start..start + wanted.start);
+}
+
+/// Appends the values at some positions of a stream that has `samples`.
 pub(crate) fn read_values(
     cursor: &mut ByteCursor<'_>,
     samples: usize,
+    wanted: Range<usize>,
     values: &mut Vec<f64>,
 ) -> Result<(), ChunkError> {
+    let start = values.len();
     let form = cursor.byte()?;
     match (form & 0xf, form >> 4) {
         (VALUES_CONSTANT, 0) => {
             let value = f64::from_bits(cursor.word()?);
-            values.resize(values.len() + samples, value);
+            values.resize(start + wanted.len(), value);
         }
         (VALUES_DECIMAL, exponent) if exponent <= decimal::EXPONENT_MAX => {
-            read_decimals(cursor, samples, exponent, values)?;
+            read_decimals(cursor, samples, wanted, exponent, values)?;
         }
         (VALUES_XOR, 0) => {
             let length = cursor.unsigned()?;
@@ -141,10 +176,10 @@ pub(crate) fn read_values(
             let origin = cursor.offset();
             let bits = BitReader::new(cursor.take(length)?, origin);
             xor::read_values(bits, samples, values)?;
+            keep_positions(values, start, wanted);
         }
         (VALUES_WHOLE, 0) => {
-            let start = values.len();
-            ints::read(cursor, samples, values)?;
+            StreamReader::open(cursor, samples)?.read(cursor, wanted, values)?;
             decimal::unscale(&mut values[start..], 0);
         }
         _ => return Err(cursor.malformed("the form of the values is unknown").into()),
@@ -155,18 +190,22 @@ pub(crate) fn read_values(
 fn read_decimals(
     cursor: &mut ByteCursor<'_>,
     samples: usize,
+    wanted: Range<usize>,
     exponent: u8,
     values: &mut Vec<f64>,
 ) -> Result<(), ChunkError> {
     let start = values.len();
-    ints::read(cursor, samples, values)?;
+    StreamReader::open(cursor, samples)?.read(cursor, wanted.clone(), values)?;
     decimal::unscale(&mut values[start..], exponent);
     let exceptions = cursor.unsigned()?;
     let mut next = 0u64;
     for _ in 0..exceptions {
         let position = next.checked_add(cursor.unsigned()?).filter(|position| *position < samples as u64);
         let position = position.ok_or_else(|| cursor.malformed("an exception is past the last sample"))?;
-        values[start + position as usize] = f64::from_bits(cursor.word()?);
+        let value = f64::from_bits(cursor.word()?);
+        if wanted.contains(&(position as usize)) {
+            values[start + position as usize - wanted.start] = value;
+        }
         next = position + 1;
     }
     Ok(())

@@ -165,6 +165,24 @@ proptest! {
     }
 
     #[test]
+    fn a_range_has_the_samples_that_were_written_in_it(
+        (timestamps, values) in samples(),
+        ranges in prop::collection::vec(prop::array::uniform2((any::<prop::sample::Index>(), -1..=1i64)), 20),
+    ) {
+        let chunks = [encode(&timestamps, &values)];
+        for range in ranges {
+            let [start, end] = range.map(|(at, more)| TimestampMs(at.get(&timestamps).0.saturating_add(more)));
+            let mut out = Samples::default();
+            out.push(TimestampMs::MIN, 9.0);
+            let mut expected = out.clone();
+            let within = timestamps.iter().zip(&values).filter(|(time, _)| (start..=end).contains(time));
+            within.for_each(|(time, value)| expected.push(*time, *value));
+            read_merged(&chunks, start, end, &mut out)?;
+            prop_assert_eq!((out.timestamps, bits(&out.floats)), (expected.timestamps, bits(&expected.floats)));
+        }
+    }
+
+    #[test]
     fn hidden_samples_are_not_read((timestamps, values) in samples(), at in any::<prop::sample::Index>()) {
         let from = at.index(timestamps.len());
         let chunk = encode(&timestamps, &values).visible_from(timestamps[from]);

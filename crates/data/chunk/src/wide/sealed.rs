@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use model::varint::{ByteCursor, push_unsigned};
-use model::{FloatHistogram, Samples, TimestampMs};
+use model::{FloatHistogram, Samples, TimeRange, TimestampMs};
 
 use super::{FIELDS, FORM_HISTOGRAMS, cells_of, counts, has_room, histogram_of, mark_of, stale_of, starts};
 use crate::{ChunkError, ints, sealed};
@@ -61,10 +61,10 @@ pub(crate) fn read_samples(
     if form & !(FORM_HISTOGRAMS | starts::FORM_MASK) != 0 {
         return Err(cursor.malformed("the form of a wide chunk is unknown").into());
     }
-    sealed::read_timestamps(&mut cursor, count, &mut out.timestamps)?;
+    sealed::read_timestamps(&mut cursor, count, TimeRange::ALL, &mut out.timestamps)?;
     let starts = starts::read(form, &mut cursor, &out.timestamps[before..])?;
     if form & FORM_HISTOGRAMS == 0 {
-        sealed::read_values(&mut cursor, count, &mut out.floats)?;
+        sealed::read_values(&mut cursor, count, 0..count, &mut out.floats)?;
     } else {
         out.floats.resize(before + count, 0.0);
         read_histograms(&mut cursor, count, before as u32, out)?;
@@ -91,7 +91,7 @@ fn read_histograms(
     }
     let mut cells = Vec::new();
     for _ in 0..columns {
-        sealed::read_values(cursor, count, &mut cells)?;
+        sealed::read_values(cursor, count, 0..count, &mut cells)?;
     }
     for (at, mark) in marks.into_iter().enumerate() {
         let mark = u8::try_from(mark).ok().filter(|mark| *mark < 8);
