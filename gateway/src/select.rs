@@ -1,5 +1,6 @@
 //! Selects from several blocks: reads them concurrently and merges by label set.
 
+use std::cmp;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -203,18 +204,32 @@ impl SelectQuery {
 /// On equal timestamps, readers use the same sample as [`block::merge()`].
 fn merge_blocks(mut parts: Vec<(BlockId, Vec<BlockSeries>)>) -> Vec<BlockSeries> {
     parts.sort_by_key(|(block, _)| *block);
-    let mut all_series = Vec::with_capacity(parts.iter().map(|(_, series)| series.len()).sum());
-    parts.into_iter().for_each(|(_, series)| all_series.extend(series));
-    // Stable, and fast for sorted runs.
-    all_series.sort_by(|a, b| a.labels.cmp(&b.labels));
-    all_series.dedup_by(|next, last| {
-        let is_same = next.labels == last.labels;
-        if is_same {
-            last.chunks.append(&mut next.chunks);
+    merge_halves(parts.into_iter().map(|(_, series)| series).collect())
+}
+
+/// Merges lists that are sorted and distinct. Neighbouring blocks mostly have the same series, so a merged list is hardly longer
+/// than one of them, and each series of each block is compared about once.
+fn merge_halves(mut lists: Vec<Vec<BlockSeries>>) -> Vec<BlockSeries> {
+    if lists.len() <= 1 {
+        return lists.pop().unwrap_or_default();
+    }
+    let mut later = merge_halves(lists.split_off(lists.len() / 2)).into_iter();
+    let mut earlier = merge_halves(lists).into_iter();
+    let mut merged = Vec::with_capacity(earlier.len() + later.len());
+    while let ([first, ..], [second, ..]) = (earlier.as_mut_slice(), later.as_mut_slice()) {
+        match first.labels.cmp(&second.labels) {
+            cmp::Ordering::Less => merged.extend(earlier.next()),
+            cmp::Ordering::Greater => merged.extend(later.next()),
+            cmp::Ordering::Equal => {
+                first.chunks.reserve_exact(second.chunks.len());
+                first.chunks.append(&mut second.chunks);
+                merged.extend(earlier.next());
+                later.next();
+            }
         }
-        is_same
-    });
-    all_series
+    }
+    merged.extend(earlier.chain(later));
+    merged
 }
 
 #[cfg(test)]
@@ -222,6 +237,23 @@ mod tests {
     use model::{Samples, TimestampMs};
 
     use super::*;
+
+    #[test]
+    fn series_that_only_some_blocks_have_keep_their_chunks_in_order() {
+        // A series is in the blocks that the bits of its number name, so there is one for each combination.
+        let series = |number: u32, blocks: std::ops::Range<u32>| {
+            let blocks = blocks.filter(|block| number >> block & 1 == 1);
+            let chunks: Vec<_> =
+                blocks.map(|block| chunk::encode(&[TimestampMs(block.into())], &[1.0])).collect();
+            let labels = LabelSet::from_pairs([("number", format!("{number:02}"))]);
+            (!chunks.is_empty()).then_some(BlockSeries { labels, chunks })
+        };
+        let list = |first, end| (0..32).filter_map(|number| series(number, first..end)).collect::<Vec<_>>();
+        for count in 0..=6 {
+            let parts = (0..count).rev().map(|block| (BlockId(u128::from(block)), list(block, block + 1)));
+            assert_eq!(merge_blocks(parts.collect()), list(0, count));
+        }
+    }
 
     #[test]
     fn of_equal_timestamps_the_block_with_the_lowest_id_counts() {
