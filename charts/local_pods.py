@@ -13,6 +13,7 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
+from harness.processes import Lab, Processes
 from rendering import Release, Tree
 
 READY_SECONDS = 180
@@ -40,14 +41,16 @@ def free_port() -> int:
 class LocalPods:
     """The pods of a release. `given` has the files of the Secrets and ConfigMaps that it only names."""
 
-    def __init__(self, norn: Path, folder: Path, release: Release, given: dict[str, dict[str, str]]) -> None:
+    def __init__(self, norn: Path, lab: Lab, release: Release, given: dict[str, dict[str, str]]) -> None:
         self.norn = norn
-        self.folder = folder
+        self.folder = lab.home
         self.release = release
         rendered = release.named("ConfigMap", "Secret").items()
         self.files = given | {name: one.get("data") or one["stringData"] for name, one in rendered}
         self.ports: dict[tuple[str, str], int] = {}
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.processes = Processes(lab, ".")
+        # A container has only the variables that the chart gives it.
+        self.processes.variables = {}
         self.pods: dict[str, Tree] = {}
         for name, workload in release.named("StatefulSet", "Deployment").items():
             for number in range(3 if name.endswith("-ingester") else 1):
@@ -98,14 +101,11 @@ class LocalPods:
             if container["name"] == "ingester":
                 args.append(f"--otlp.listen-address={self.address(pod, 4317)}")
             env = {one["name"]: self.local(one["value"], pod, root) for one in container["env"] if "value" in one}
-            with open(root / "log", "wb") as log:
-                process = subprocess.Popen([self.norn, *args], cwd=root, env=env, stdout=log, stderr=log)
-            self.processes[f"{pod}/{container['name']}"] = process
+            self.processes.working_directory = root
+            self.processes.spawn(f"{pod}/{container['name']}", [self.norn, *args], env)
 
     def stop(self) -> None:
-        for process in self.processes.values():
-            process.kill()
-            process.wait()
+        self.processes.stop()
 
     def fault(self, pod: str, container: Tree) -> str:
         """Returns which probe of a container fails; empty if none does."""
@@ -125,10 +125,10 @@ class LocalPods:
         deadline = time.monotonic() + READY_SECONDS
         for pod, container in self.containers:
             while fault := self.fault(pod, container):
-                ended = [name for name, process in self.processes.items() if process.poll() is not None]
+                ended = [name for name, process in self.processes.running.items() if process.poll() is not None]
                 if ended or time.monotonic() > deadline:
                     name = ended[0] if ended else f"{pod}/{container['name']}"
-                    raise AssertionError(f"{name}: {fault}\n{(self.folder / name / 'log').read_text()[-2000:]}")
+                    raise AssertionError(f"{name}: {fault}\n{self.processes.log(name)[-2000:]}")
                 time.sleep(0.2)
 
     def front(self) -> str:

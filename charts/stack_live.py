@@ -2,24 +2,23 @@
 """Installs norn-stack on the test cluster that KUBECONFIG names, and compares it with a Prometheus beside it.
 
 That Prometheus runs here, scrapes the targets that Norn found, and evaluates the same rules. So this machine must reach the
-addresses of pods and Services. Needs helm, kubectl and PyYAML. Further arguments go to `helm install`. The CRDs stay.
+addresses of pods and Services. Needs helm, kubectl, PyYAML and PYTHONPATH=bench.
+Further arguments go to `helm install`. The CRDs stay.
 """
 
 import argparse
 import contextlib
-import json
 import os
 import re
 import socket
-import subprocess
 import sys
-import tempfile
 import time
 import urllib.parse
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import yaml
+from harness.processes import Lab, Processes
 from stack_clients import Server, adapter_metrics, keda_values, panel_labels
 from stack_test import STACK, Object, dashboards, files, find, parse, render, run, specs, write_rules
 
@@ -94,30 +93,18 @@ def scrape_job(target: Object, objects: list[Object], token: str, etcd: Path | N
 
 @contextlib.contextmanager
 def prometheus_beside(program: str, jobs: list[Object], objects: list[Object]) -> Iterator[Server]:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    with tempfile.TemporaryDirectory() as folder:
+    with Lab() as lab:
+        processes, address = Processes(lab, "beside"), lab.address()
         intervals = {"scrape_interval": "30s", "evaluation_interval": "30s"}
-        config = {"global": intervals, "scrape_configs": jobs, "rule_files": write_rules(objects, Path(folder))}
-        Path(folder, "prometheus.yml").write_text(json.dumps(config))
+        config = {"global": intervals, "scrape_configs": jobs, "rule_files": write_rules(objects, processes.home)}
         flags = [
-            f"--config.file={folder}/prometheus.yml",
-            f"--storage.tsdb.path={folder}/data",
-            f"--web.listen-address=127.0.0.1:{port}",
+            f"--config.file={processes.file('prometheus.yml', config)}",
+            f"--storage.tsdb.path={processes.home}/data",
+            f"--web.listen-address={address}",
         ]
-        with Path(folder, "log").open("w") as log, subprocess.Popen([program, *flags], stderr=log) as process:
-
-            def start_faults() -> Iterator[str]:
-                text = Path(log.name).read_text()
-                assert process.poll() is None, text
-                if "ready to receive" not in text:
-                    yield "Prometheus is starting"
-
-            try:
-                eventually("Prometheus is ready", start_faults)
-                yield Server(f"http://127.0.0.1:{port}")
-            finally:
-                process.kill()
+        processes.spawn("prometheus", [program, *flags])
+        processes.wait("Prometheus", lambda: "ready to receive" in processes.log("prometheus"))
+        yield Server(f"http://{address}")
 
 
 def targets(server: Server) -> list[Object]:

@@ -3,7 +3,7 @@
 
 usage: test.py [NORN]     with the program, it checks the configuration files, and starts what is rendered
 
-Needs the packages in requirements.txt beside this file.
+Needs the packages in requirements.txt beside this file, and PYTHONPATH=bench.
 """
 import copy, os, pathlib, re, subprocess, sys, tempfile, unittest
 from collections.abc import Iterator

@@ -12,6 +12,7 @@ import unittest
 from collections.abc import Iterator
 from pathlib import Path
 
+from harness.processes import Lab
 from local_pods import READY_SECONDS, LocalPods, get
 from rendering import CHART, SPOKE, Release, Tree, merged, preset, read
 
@@ -134,8 +135,8 @@ class Start(unittest.TestCase):
 
     def start(self, name: str, *layers: Tree) -> LocalPods:
         store = {"store.yml": json.dumps({"type": "FILESYSTEM", "config": {"directory": str(self.bucket)}})}
-        pods = LocalPods(Path(os.environ["NORN"]).resolve(), self.folder / name, Release(*layers), GIVEN | {"store": store})
-        self.addCleanup(pods.stop)
+        lab = self.enterContext(Lab(home=self.folder / name))
+        pods = LocalPods(Path(os.environ["NORN"]).resolve(), lab, Release(*layers), GIVEN | {"store": store})
         pods.start()
         pods.wait_until_ready()
         self.assertEqual(pods.helm_test(), "")
