@@ -13,8 +13,10 @@ use crate::fatal::FatalError;
 const BIND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two attempts to bind such a port.
 const FREE_PAUSE: Duration = Duration::from_millis(20);
-/// How many connections may wait in the kernel until they are accepted.
-const BACKLOG: u32 = 1024;
+/// How many connections may wait in the kernel until they are accepted. This is Linux's default maximum.
+///
+/// Beyond it, the kernel drops packets. A request may then arrive so long after its connection that this is evicted as idle.
+const BACKLOG: u16 = 4096;
 
 /// Checks that `address` can be bound, at the latest after [`BIND_TIMEOUT`].
 ///
@@ -35,7 +37,7 @@ pub(crate) async fn wait_until_free(address: &str, setting: &str) -> Result<(), 
 /// # Errors
 /// One line that names the address and `setting`, the flag or key to change.
 pub(crate) async fn bind(address: &str, setting: &str) -> Result<TcpListener, FatalError> {
-    open(address).await.map_err(|error| {
+    open(address).await.and_then(raise_backlog).map_err(|error| {
         let advice = match error.kind() {
             ErrorKind::AddrInUse => {
                 format!("address already in use: stop the other process or choose another {setting}")
@@ -76,7 +78,13 @@ fn open_dual_stack(port: u16) -> io::Result<TcpListener> {
     socket2::SockRef::from(&socket).set_only_v6(false)?;
     socket.set_reuseaddr(true)?;
     socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
-    socket.listen(BACKLOG)
+    socket.listen(BACKLOG.into())
+}
+
+/// [`TcpListener::bind`] leaves room for only 128 connections.
+fn raise_backlog(listener: TcpListener) -> io::Result<TcpListener> {
+    socket2::SockRef::from(&listener).listen(BACKLOG.into())?;
+    Ok(listener)
 }
 
 /// Returns how the process that listens on `address` is reached from this machine.
@@ -116,6 +124,18 @@ mod tests {
             error,
             "listen tcp nonsense: not an address of the form host:port: correct --web.listen-address"
         );
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_burst_of_connections_waits_to_be_accepted() {
+        let listener = bind("127.0.0.1:0", "--flag").await.expect("a free port");
+        let address = listener.local_addr().expect("bound");
+        let kernel_max = std::fs::read_to_string("/proc/sys/net/core/somaxconn").expect("Linux has it");
+        for _ in 0..kernel_max.trim().parse::<u32>().expect("a number").min(500) {
+            // A connection keeps its place in the queue after the client has closed it.
+            std::net::TcpStream::connect_timeout(&address, Duration::from_secs(60)).expect("there is room");
+        }
     }
 
     #[test]
