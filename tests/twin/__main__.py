@@ -11,7 +11,7 @@ from random import Random
 
 from harness.processes import Lab
 
-from .faults import FAULTS, Fault
+from .faults import FAULTS, SCRAPER_FAULTS, Fault
 from .history import History, find_differences
 from .seeds import run_seeds
 from .setup import SCRAPE_SECONDS, Setup
@@ -53,7 +53,12 @@ def run_schedule(lab: Lab, options: argparse.Namespace, seed: int) -> None:
     edits = cycle(choices.sample(EDITS, len(EDITS)))
     wait_until_none(lambda: [*twins.find_outdated(twins.norn, ()), *twins.find_outdated(twins.prometheus, ())])
     wait_until_none(twins.find_unsettled)
+    previous: Fault | None = None
     for number, (fault, edit) in enumerate(islice(zip(faults, edits), options.steps)):
+        if previous in SCRAPER_FAULTS and fault in SCRAPER_FAULTS:
+            # If both scrapers restart before the markers are due, neither knows the removed targets (docs/design/races.md).
+            wait_until_none(twins.find_former_pods)
+        previous = fault
         print(f"seed {seed}, {time.strftime('%T')}, level {twins.world.level}: {fault.__name__}, new {edit}", flush=True)
         run_step(twins, choices, number, fault, edit)
     twins.raise_level()

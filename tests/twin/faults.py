@@ -59,6 +59,7 @@ def cut_off_the_other_cluster(twins: Twins, choices: Random) -> Iterator[Hidden]
     twins.cluster_link.restore()
 
 
+SCRAPER_FAULTS: list[Fault] = [lose_a_scraper, restart_a_scraper_without_discovery]
 FAULTS: list[Fault] = [
     lose_a_scraper,
     lose_a_ruler,

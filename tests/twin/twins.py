@@ -161,6 +161,10 @@ class Twins:
             if incident is not None and not any(alert.endswith(f"step={incident}") for alert in self.world.received(receiver)):
                 yield f"the receiver {receiver} was not told of incident {incident}"
 
+    def find_former_pods(self) -> Iterator[str]:
+        if self.norn.number('count(running{job="hub-pods"})') != JOBS["hub-pods"]:
+            yield "Norn has series of former pods"
+
     def find_unended(self) -> Iterator[str]:
         """Yields what Prometheus has yet to end. Until then, Norn could equal it without ending anything."""
         if self.prometheus.number('count({__name__=~"running|build|incident"})') != sum(JOBS.values()):
