@@ -176,7 +176,7 @@ fn one_evaluation_a_slot(dir: &Path) {
 async fn a_cluster_that_was_away_ends_no_alert() {
     let dir = tempfile::tempdir().expect("a directory");
     let inbox = WebhookInbox::start().await;
-    let port = free_ports(19);
+    let port = free_ports(22);
     let flags = configure(dir.path(), &inbox.address, "4m");
     let cluster = LocalCluster::start_at(dir.path(), port, &flags).await;
     let api = cluster.api();
