@@ -118,7 +118,8 @@ class Targets:
         server.close()
 
     async def answer_requests(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.closing(writer), contextlib.suppress(ConnectionError, asyncio.IncompleteReadError):
+        # The server's end cancels this, for which Python 3.11 would print a traceback for each connection.
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError, EOFError, asyncio.CancelledError):
             while True:
                 request = await reader.readuntil(b"\r\n\r\n")
                 number = int(request.split()[1].removeprefix(b"/"))
