@@ -15,6 +15,8 @@ use crate::harness::{
 
 /// How often samples are written; far below how far queries look back.
 const WRITE_EVERY: Duration = Duration::from_secs(5);
+/// How often the rules are evaluated.
+const INTERVAL_MS: i64 = 5_000;
 /// How often the holder of the rules is killed.
 const KILLS: usize = 20;
 /// For how long all processes are away.
@@ -29,7 +31,7 @@ type Known = BTreeMap<(String, String), (String, String)>;
 
 fn configure(dir: &Path, alertmanager: &str, waits_for: &str) -> [String; 1] {
     let config = format!(
-        "global: {{evaluation_interval: 5s, query_log_file: {}}}\nrule_files: [rules.yml]\n\
+        "global: {{evaluation_interval: {INTERVAL_MS}ms, query_log_file: {}}}\nrule_files: [rules.yml]\n\
          alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{alertmanager}']}}]}}]}}\n",
         dir.join("queries.log").display()
     );
@@ -104,7 +106,8 @@ async fn holder(cluster: &LocalCluster, rulers: &[(&str, String)]) -> String {
 async fn no_kill_of_a_ruler_changes_an_alert() {
     let dir = tempfile::tempdir().expect("a directory");
     let inbox = WebhookInbox::start().await;
-    let flags = configure(dir.path(), &inbox.address, "5m");
+    let waits_for = Duration::from_secs(300);
+    let flags = configure(dir.path(), &inbox.address, &format!("{}s", waits_for.as_secs()));
     let mut cluster = LocalCluster::start(dir.path(), &flags).await;
     let api = cluster.api();
     let second = cluster.add("second", "ruler", BinaryRelease::Today).await;
@@ -112,19 +115,21 @@ async fn no_kill_of_a_ruler_changes_an_alert() {
     let writer = write(api.address(), 500);
     let first = all_alerts(&api, 1000).await;
     // An alert that began again would lose this time.
-    let watched_until_ms = now_ms() + 20_000;
+    let watched_until_ms = now_ms() + 6 * INTERVAL_MS;
     until("some evaluations", async || (now_ms() > watched_until_ms).then_some(()).ok_or_else(String::new))
         .await;
+    // The first kill may interrupt an evaluation, and the time without a ruler then begins at the one before.
+    let evaluated_ms = watched_until_ms - 2 * INTERVAL_MS;
     let look = async |when: &str| {
         let now = all_alerts(&api, 1000).await;
         for (alert, (since, state)) in &first {
             let (now_since, _) = &now[alert];
             let postponed_ms = time_ms(&now_since.as_str().into()) - time_ms(&since.as_str().into());
             // The time without a ruler does not count towards `for`, but the time before it stays.
-            let postponed_ms_max = if state == "firing" { 0 } else { now_ms() - watched_until_ms };
+            let postponed_ms_max = if state == "firing" { 0 } else { now_ms() - evaluated_ms };
             assert!(
                 (0..=postponed_ms_max).contains(&postponed_ms),
-                "{when}: {alert:?} is active since {now_since}"
+                "{when}: {alert:?} is postponed by {postponed_ms} ms, at most {postponed_ms_max} expected"
             );
         }
         assert!(ended(&inbox).is_empty(), "{when}: {:?}", ended(&inbox).first());
@@ -146,6 +151,11 @@ async fn no_kill_of_a_ruler_changes_an_alert() {
     tokio::time::sleep(Duration::from_secs(30)).await;
     cluster.signal(&name, "CONT");
     look("a ruler that stood still").await;
+    // The faults may take less time than `for`, whose rest is longer than the timeout of `until`.
+    let known = all_alerts(&api, 1000).await;
+    let latest_ms = known.values().map(|(since, _)| time_ms(&since.as_str().into())).max().expect("alerts");
+    let pending = Duration::from_millis((now_ms() - latest_ms).max(0) as u64);
+    tokio::time::sleep(waits_for.saturating_sub(pending)).await;
     until("all alerts to fire", async || {
         let waiting = alerts(&api).await?.values().filter(|(_, state)| state != "firing").count();
         if waiting == 0 { Ok(()) } else { Err(format!("{waiting} are pending")) }
