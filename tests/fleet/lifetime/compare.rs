@@ -81,10 +81,12 @@ impl Life {
     /// Compares a query over the time that is downsampled, by default and from intervals.
     async fn compare_intervals(&mut self, reference: &Reference<'_>, pushdown: (&str, &str)) {
         let steps = [self.model.history_border_ms(1), self.model.history_border_ms(4), RESOLUTION_MS];
-        self.compare_query(reference, &OVER_INTERVALS, steps, &[pushdown]).await;
         if self.model.intervals_may_have_deleted {
-            return;
+            // A default query would show those samples, since the rebuild cannot tell them from ones whose raw block has expired.
+            let from_raw = [pushdown, ("max_source_resolution", "0s")];
+            return self.compare_query(reference, &OVER_INTERVALS, steps, &from_raw).await;
         }
+        self.compare_query(reference, &OVER_INTERVALS, steps, &[pushdown]).await;
         let mut in_one_form = reference.samples.clone();
         in_one_form.retain(|series, _| !series.names_cluster());
         let reference = Reference { samples: &in_one_form, team: reference.team };
