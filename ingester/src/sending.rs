@@ -1,7 +1,7 @@
 //! Remote write from storage: the leader of each shard sends what the shard has stored (`docs/design/ingestion.md#remote-write-from-storage`).
 //!
 //! The shard's log says what each receiver lacks ([`crate::shard::positions`]). [`supervisor`] runs one [`sender`] for each
-//! receiver while this replica leads. A sender divides a round into slices of time, [`slice`] reads one from each [`source`], and
+//! receiver while this replica leads. A sender divides a round into slices of time, [`mod@slice`] reads one from each [`source`], and
 //! [`requests`] delivers its samples. A second sender does the same for the resends that operators ask for through [`orders`].
 //!
 //! Nothing else waits for a sender: heads are dropped and blocks are deleted as usual, and a sender that loses its source reads the slice again.

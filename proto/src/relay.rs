@@ -1,6 +1,6 @@
 //! Calls that an ingester passes on, for a caller whose own link to a peer does not work.
 //!
-//! A relayed call is the usual one, with [`PREFIX`] before its path and the peer's address in a header. The relay reads no
+//! A relayed call is the usual one, with `PREFIX` before its path and the peer's address in a header. The relay reads no
 //! message, so streams pass too. It names the caller's role to the peer, and so the call gets no rights from the relay.
 //!
 //! Not here: when a relay is used, and which one.

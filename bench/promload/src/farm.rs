@@ -1,8 +1,10 @@
 //! `scrape-farm`: many scrape targets on one port.
 //!
+//! ```text
 //! GET /t/<i>/metrics  text format 0.0.4 or OpenMetrics; each scrape moves the target's values one step
 //! GET /sd             http_sd JSON        GET /prometheus.yml[?interval=5s]  scrape config
 //! GET /stats          counters            POST anything   swallowed with 204 (a null remote-write sink)
+//! ```
 use crate::error::LoadError;
 use crate::measure::cpu_seconds;
 use crate::workload::{PER_POD, Pod, Workload, template};

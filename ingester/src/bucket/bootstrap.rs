@@ -137,7 +137,7 @@ pub(crate) async fn is_approved(
 }
 
 /// Approves that a cluster with empty disks is restored from the manifest of a version. Waits for
-/// [`BucketOwner::timeout`] first.
+/// [`BucketOwner::heartbeat_timeout`] first.
 ///
 /// # Errors
 /// [`TakeoverError::Alive`] if the owner sends a heartbeat meanwhile; any error from the object store.

@@ -2,10 +2,10 @@
 //! moved.
 //!
 //! Life cycle of the new shard:
-//! 1. it is placed ([`ControlCommand::SplitShard`]): its replicas start, and its leader reports that the placement has
+//! 1. it is placed ([`crate::ControlCommand::SplitShard`]): its replicas start, and its leader reports that the placement has
 //!    settled. It owns nothing yet;
 //! 2. the parent's log records a time from which on the parent refuses samples of the handed-over slots;
-//! 3. it begins ([`ControlCommand::BeginShard`]): it owns the slots from that time on, the parent before.
+//! 3. it begins ([`crate::ControlCommand::BeginShard`]): it owns the slots from that time on, the parent before.
 //!
 //! A shard may be split again before its border, and so may the new one: that is how a shard becomes many at one border.
 //! There is one split at a time, so shard ids show the order in which they began. The owner of a sample follows from

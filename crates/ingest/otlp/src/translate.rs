@@ -169,12 +169,12 @@ impl<'a> SeriesCollector<'a> {
         })
     }
 
-    /// Returns the series at an index from [`Self::place`].
+    /// Returns the series at an index from [`Self::index_of`].
     pub(crate) fn series_at(&mut self, index: usize) -> &mut SeriesWrite {
         &mut self.translation.request.series[index]
     }
 
-    /// Returns the series that [`Self::place`] finds or adds.
+    /// Returns the series that [`Self::index_of`] finds or adds.
     pub(crate) fn series(
         &mut self,
         labels: &PointLabels<'_>,
