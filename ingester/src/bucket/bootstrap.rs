@@ -136,8 +136,8 @@ pub(crate) async fn is_approved(
     Ok(note == approval(version, last_heartbeat.as_ref()))
 }
 
-/// Approves that a cluster with empty disks is restored from the manifest of a version. Waits for
-/// [`BucketOwner::heartbeat_timeout`] first.
+/// Approves that a cluster with empty disks is restored from the manifest of a version.
+/// It first waits for [`BucketOwner::heartbeat_timeout`], since the owner may be alive.
 ///
 /// # Errors
 /// [`TakeoverError::Alive`] if the owner sends a heartbeat meanwhile; any error from the object store.

@@ -82,7 +82,7 @@ impl Life {
     async fn compare_intervals(&mut self, reference: &Reference<'_>, pushdown: (&str, &str)) {
         let steps = [self.model.history_border_ms(1), self.model.history_border_ms(4), RESOLUTION_MS];
         if self.model.intervals_may_have_deleted {
-            // A default query would show those samples, since the rebuild cannot tell them from ones whose raw block has expired.
+            // A default query would show deleted samples, since the rebuild cannot tell them from ones whose raw block has expired.
             let from_raw = [pushdown, ("max_source_resolution", "0s")];
             return self.compare_query(reference, &OVER_INTERVALS, steps, &from_raw).await;
         }
