@@ -79,10 +79,12 @@ impl AlertHistory {
             }
         }
         for change in rules.iter().filter(|change| !change.put.is_empty() || !change.removed.is_empty()) {
-            // Firing alerts are held after a time in which no ruler ran.
+            // Alerts that fired before a time in which no ruler ran are held.
             let is_settling = change.evaluated_ms < change.settled_ms;
+            let before_gap_ms = change.before_gap_ms.unwrap_or(TimestampMs::MAX);
             let mut needing_series = after.iter().filter(|((rule, _), stage)| {
-                let is_held = is_settling && stage.fired_at_ms.is_some();
+                let is_held =
+                    is_settling && stage.fired_at_ms.is_some_and(|fired_ms| fired_ms <= before_gap_ms);
                 *rule == change.rule && stage.kept_since_ms.is_none() && !is_held
             });
             let eval_ms = change.evaluated_ms.0;

@@ -16,6 +16,8 @@
 //! `stores_a_directory_with_uploads` writes a fourth, with an uploaded rule group and a deleted one.
 //! `stores_a_directory_with_a_backlog` writes a fifth, with samples that a receiver of remote write still lacks, in a snapshot and after it.
 
+mod held_alert;
+
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -24,6 +24,7 @@ const TAKE: u8 = 1;
 const CHANGE: u8 = 2;
 const DROP: u8 = 3;
 const PROGRESS: u8 = 4;
+const CHANGE_WITH_GAP_STARTS: u8 = 5;
 
 /// Names a rule within its group, across reloads: a hash of its name, its labels, and how many equal ones precede it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -57,6 +58,8 @@ pub struct RuleChange {
     pub evaluated_ms: TimestampMs,
     /// Until which evaluation an alert whose series is absent stays as it is, since there was an outage.
     pub settled_ms: TimestampMs,
+    /// The last evaluation before that outage: only alerts that had fired by then stay. `None` if none stays, or if it is unknown.
+    pub before_gap_ms: Option<TimestampMs>,
     /// The link to the rule's expression; empty if unchanged.
     pub source: Arc<str>,
     /// Alerts that are forgotten.
@@ -97,15 +100,20 @@ impl RuleChange {
 
     /// Returns the change without its alerts.
     fn clone_head(&self) -> Self {
-        let Self { rule, evaluated_ms, settled_ms, .. } = *self;
-        let source = Arc::clone(&self.source);
-        Self { rule, evaluated_ms, settled_ms, source, removed: Vec::new(), put: Vec::new() }
+        Self { source: Arc::clone(&self.source), removed: Vec::new(), put: Vec::new(), ..*self }
     }
 
-    fn write(&self, out: &mut Vec<u8>) {
+    /// Writes the change as a part of a command of that kind.
+    fn write(&self, kind: u8, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.rule.0.to_le_bytes());
         push_signed(out, self.evaluated_ms.0);
         push_signed(out, self.settled_ms.0);
+        if kind == CHANGE_WITH_GAP_STARTS {
+            out.push(u8::from(self.before_gap_ms.is_some()));
+            if let Some(before_gap_ms) = self.before_gap_ms {
+                push_signed(out, before_gap_ms.0);
+            }
+        }
         push_bytes(out, self.source.as_bytes());
         push_unsigned(out, self.removed.len() as u64);
         for labels in &self.removed {
@@ -118,10 +126,11 @@ impl RuleChange {
         }
     }
 
-    fn read(cursor: &mut ByteCursor<'_>) -> Result<Self, ReadError> {
+    fn read(kind: u8, cursor: &mut ByteCursor<'_>) -> Result<Self, ReadError> {
         let rule = RuleId(cursor.word()?);
         let evaluated_ms = TimestampMs(cursor.signed()?);
         let settled_ms = TimestampMs(cursor.signed()?);
+        let before_gap_ms = if kind == CHANGE_WITH_GAP_STARTS { read_gap_start(cursor)? } else { None };
         let source = Arc::from(cursor.text()?);
         let removed = (0..cursor.count(1)?).map(|_| read_labels(cursor)).collect::<Result<_, _>>()?;
         let mut put = Vec::new();
@@ -132,7 +141,15 @@ impl RuleChange {
             RuleAlert::decode(alert).map_err(|_| cursor.malformed("an alert is malformed"))?;
             put.push((labels, Arc::from(alert)));
         }
-        Ok(Self { rule, evaluated_ms, settled_ms, source, removed, put })
+        Ok(Self { rule, evaluated_ms, settled_ms, before_gap_ms, source, removed, put })
+    }
+}
+
+fn read_gap_start(cursor: &mut ByteCursor<'_>) -> Result<Option<TimestampMs>, ReadError> {
+    match cursor.byte()? {
+        0 => Ok(None),
+        1 => Ok(Some(TimestampMs(cursor.signed()?))),
+        _ => Err(cursor.malformed("the start of a gap is malformed")),
     }
 }
 
@@ -205,10 +222,25 @@ impl AlertCommand {
         }
     }
 
+    /// Returns whether it says of a rule when its gap began, which releases before 0.7.0 cannot read.
+    pub fn has_gap_starts(&self) -> bool {
+        matches!(self, Self::Change { rules, .. } if rules.iter().any(|rule| rule.before_gap_ms.is_some()))
+    }
+
+    /// Returns the command as releases before 0.7.0 can read it.
+    pub fn without_gap_starts(&self) -> Self {
+        let mut command = self.clone();
+        if let Self::Change { rules, .. } = &mut command {
+            rules.iter_mut().for_each(|rule| rule.before_gap_ms = None);
+        }
+        command
+    }
+
     /// Returns the encoding.
     pub fn encode(&self) -> Vec<u8> {
         let kind = match self {
             Self::Take { .. } => TAKE,
+            Self::Change { .. } if self.has_gap_starts() => CHANGE_WITH_GAP_STARTS,
             Self::Change { .. } => CHANGE,
             Self::Drop { .. } => DROP,
             Self::Progress { .. } => PROGRESS,
@@ -221,7 +253,7 @@ impl AlertCommand {
             Self::Take { at_ms, .. } => push_signed(&mut out, at_ms.0),
             Self::Change { rules, .. } => {
                 push_unsigned(&mut out, rules.len() as u64);
-                rules.iter().for_each(|rule| rule.write(&mut out));
+                rules.iter().for_each(|rule| rule.write(kind, &mut out));
             }
             Self::Drop { .. } => {}
             Self::Progress { progress, .. } => progress.write(&mut out),
@@ -249,10 +281,10 @@ impl AlertCommand {
         let right = GroupRight { group: cursor.text()?.to_owned(), epoch: Epoch(cursor.unsigned()?) };
         let command = match kind {
             TAKE => Self::Take { right, at_ms: TimestampMs(cursor.signed()?) },
-            CHANGE => {
+            CHANGE | CHANGE_WITH_GAP_STARTS => {
                 // A rule without alerts takes 13 bytes.
                 let count = cursor.count(13)?;
-                let rules = (0..count).map(|_| RuleChange::read(cursor)).collect::<Result<_, _>>()?;
+                let rules = (0..count).map(|_| RuleChange::read(kind, cursor)).collect::<Result<_, _>>()?;
                 Self::Change { right, rules }
             }
             DROP => Self::Drop { right },
@@ -291,14 +323,21 @@ mod tests {
             rule: RuleId(7),
             evaluated_ms: TimestampMs(2),
             settled_ms: TimestampMs(0),
+            before_gap_ms: None,
             source: Arc::from("u"),
             removed,
             put: vec![put("x")],
         };
+        let after_gap = RuleChange { before_gap_ms: Some(TimestampMs(1)), ..rule.clone_head() };
+        let with_gap =
+            AlertCommand::Change { right: right.clone(), rules: vec![after_gap, rule.clone_head()] };
+        let expected = b"\x01\x05\x01g\xac\x02\x02\x07\0\0\0\0\0\0\0\x04\0\x01\x02\x01u\0\0\x07\0\0\0\0\0\0\0\x04\0\0\x01u\0\0";
+        assert_eq!(with_gap.encode(), expected);
+        assert_eq!(with_gap.without_gap_starts().encode()[1], CHANGE);
         let change = AlertCommand::Change { right, rules: vec![rule] };
         let expected = b"\x01\x02\x01g\xac\x02\x01\x07\0\0\0\0\0\0\0\x04\0\x01u\x01\x04\x01a\x01y\x01\x04\x01a\x01x\x0b\0\x02\0\0\0\0\0\0\0\0\0";
         assert_eq!(change.encode(), expected);
-        for command in [take, change, progress] {
+        for command in [take, change, progress, with_gap] {
             let bytes = command.encode();
             assert!((0..bytes.len()).all(|end| AlertCommand::decode(&bytes[..end]).is_err()));
             assert_eq!(AlertCommand::decode(&bytes), Ok(command));
@@ -323,6 +362,7 @@ mod tests {
             rule: RuleId(1),
             evaluated_ms: TimestampMs::MAX,
             settled_ms: TimestampMs::MIN,
+            before_gap_ms: Some(TimestampMs::MIN),
             source: "u".repeat(1000).into(),
             removed,
             put: many,

@@ -120,10 +120,10 @@ pub struct RuleAlerts {
     evaluated_ms: Option<TimestampMs>,
     /// Until which evaluation alerts are held: there was a gap, and data may still be missing.
     settled_ms: TimestampMs,
-    /// `settled_ms` as the alert state has it.
-    committed_settled_ms: TimestampMs,
     /// The last evaluation with a result before that gap.
     before_gap_ms: TimestampMs,
+    /// Whether the alert state has yet to learn of that gap.
+    has_uncommitted_gap: bool,
     /// The longest gap in the data since the last result.
     gap_ms: i64,
     /// The longest of those gaps in which the rule had no result either.
@@ -170,9 +170,8 @@ impl RuleAlerts {
             alerts,
             evaluated_ms,
             settled_ms: state.settled_ms,
-            committed_settled_ms: state.settled_ms,
-            // The state does not say when the gap began, so all alerts that fire by now are held.
-            before_gap_ms: state.evaluated_ms,
+            // Below cluster level 8 the state does not say when the gap began, so all alerts that fire by now are held.
+            before_gap_ms: state.before_gap_ms.unwrap_or(state.evaluated_ms),
             committed,
             source,
             ..Self::default()

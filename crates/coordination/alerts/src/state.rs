@@ -67,6 +67,8 @@ pub struct RuleAlertState {
     pub evaluated_ms: TimestampMs,
     /// Until when alerts are held after a gap; see [`RuleChange::settled_ms`].
     pub settled_ms: TimestampMs,
+    /// Which alerts are held; see [`RuleChange::before_gap_ms`].
+    pub before_gap_ms: Option<TimestampMs>,
     /// The link to the rule's expression; empty if unknown.
     pub source: Arc<str>,
     /// By their labels, in their stored form.
@@ -175,7 +177,9 @@ impl AlertingState {
         for change in changes {
             group.touched_ms = group.touched_ms.max(change.evaluated_ms);
             let rule = group.rules.entry(change.rule).or_default();
-            (rule.evaluated_ms, rule.settled_ms) = (change.evaluated_ms, change.settled_ms);
+            rule.evaluated_ms = change.evaluated_ms;
+            rule.settled_ms = change.settled_ms;
+            rule.before_gap_ms = change.before_gap_ms;
             if !change.source.is_empty() {
                 self.bytes += change.source.len();
                 self.bytes -= std::mem::replace(&mut rule.source, change.source).len();
@@ -298,10 +302,9 @@ impl RuleAlertState {
             is_first || bytes <= PART_BYTES
         });
         let put = part.map(|(labels, alert)| (labels.clone(), Arc::clone(alert))).collect();
-        let evaluated_ms = self.evaluated_ms;
-        let settled_ms = self.settled_ms;
+        let Self { evaluated_ms, settled_ms, before_gap_ms, .. } = *self;
         let source = Arc::clone(&self.source);
-        RuleChange { rule, evaluated_ms, settled_ms, source, removed: Vec::new(), put }
+        RuleChange { rule, evaluated_ms, settled_ms, before_gap_ms, source, removed: Vec::new(), put }
     }
 }
 
@@ -333,6 +336,7 @@ mod tests {
             rule: RuleId::new(rule, [], 0),
             evaluated_ms: TimestampMs(at_ms),
             settled_ms: TimestampMs(0),
+            before_gap_ms: Some(TimestampMs(at_ms - 1)),
             source: format!("http://norn/{at_ms}").into(),
             removed: removed.iter().map(|number| labels(*number)).collect(),
             put: put.map(|number| (labels(number), Arc::clone(&alert))).collect(),

@@ -181,6 +181,37 @@ fn a_successor_holds_alerts_through_a_gap_that_changed_none() {
 }
 
 #[test]
+fn a_successor_holds_only_the_alerts_that_fired_before_the_gap() {
+    let settings = options(0, 0);
+    let mut state = AlertingState::default();
+    let mut ruler = TestRuler::take(&mut state, 1);
+    ruler.step(&mut state, vec![found("before", 1.0)], 0, &settings);
+    ruler.loaded.note_unavailable(TimestampMs(MINUTE));
+    ruler.step(&mut state, vec![found("after", 1.0)], 2 * MINUTE, &settings);
+    let mut in_other_group = RuleAlerts::default();
+    let group = state.group("g").expect("it was taken");
+    in_other_group.adopt(&group.rules()[&ruler.rule], TimestampMs(3 * MINUTE), |_| true);
+    for mut successor in [TestRuler::take(&mut state, 2).loaded, in_other_group] {
+        successor.evaluate(Vec::new(), TimestampMs(3 * MINUTE), &settings, &TIMES).expect("no series");
+        assert_eq!(successor.active().map(|(alert, _)| alert).collect::<Vec<_>>(), [&labels("before")]);
+    }
+}
+
+#[test]
+fn a_successor_learns_of_a_second_gap_that_prolongs_no_hold() {
+    let settings = RuleOptions { ranges_ms: vec![60 * MINUTE], ..options(0, 0) };
+    let mut state = AlertingState::default();
+    let mut ruler = TestRuler::take(&mut state, 1);
+    ruler.step(&mut state, vec![found("first", 1.0)], 0, &settings);
+    ruler.loaded.note_unavailable(TimestampMs(MINUTE));
+    ruler.step(&mut state, vec![found("second", 1.0)], 11 * MINUTE, &settings);
+    ruler.loaded.note_unavailable(TimestampMs(12 * MINUTE));
+    ruler.step(&mut state, Vec::new(), 13 * MINUTE, &settings);
+    let (active, ..) = TestRuler::take(&mut state, 2).step(&mut state, Vec::new(), 14 * MINUTE, &settings);
+    assert_eq!(active.len(), 2);
+}
+
+#[test]
 fn the_alerts_of_a_removed_rule_expire_unless_another_continues_them() {
     let mut state = AlertingState::default();
     let mut ruler = TestRuler::take(&mut state, 1);

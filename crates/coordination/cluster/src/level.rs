@@ -139,6 +139,8 @@ impl ClusterLevel {
     pub const LATE_SERIES: Self = Self(8);
     /// Since this level the alert state says up to which slot the recording rules of a group are stored.
     pub const RECORDING_PROGRESS: Self = Self(6);
+    /// Since this level the alert state says when the gap began through which a rule's alerts are held.
+    pub const GAP_STARTS: Self = Self(8);
     /// Since this level rules with many alerts leave a part of the alert state to the others.
     pub const ALERT_RESERVE: Self = Self(6);
     /// Since this level the number of replicas can change.

@@ -84,6 +84,7 @@ impl<'a> ControlEntry<'a> {
     pub(crate) fn needs(&self) -> (ClusterLevel, &str) {
         let level = match self {
             Self::State(command) => return command.needs(),
+            Self::Alerts(command) if command.has_gap_starts() => ClusterLevel::GAP_STARTS,
             Self::Alerts(
                 AlertCommand::Take { .. } | AlertCommand::Change { .. } | AlertCommand::Drop { .. },
             )

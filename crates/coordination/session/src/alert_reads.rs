@@ -67,6 +67,7 @@ mod tests {
             rule: RuleId::new("Down", [], 0),
             evaluated_ms: TimestampMs::ZERO,
             settled_ms: TimestampMs::ZERO,
+            before_gap_ms: None,
             source: Arc::default(),
             removed: Vec::new(),
             put: vec![(LabelSet::from_pairs([("alertname", "Down")]), Arc::clone(stored))],

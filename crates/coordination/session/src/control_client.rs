@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use alertmanager_state::{CommandResult, response};
 use alerts::{AlertCommand, AlertingState, GroupAlertState};
-use cluster::{ControlCommand, ControlResponse, ControlState, MemberRole};
+use cluster::{ClusterLevel, ControlCommand, ControlResponse, ControlState, MemberRole};
 use model::{ErrorCause, ErrorKind, ErrorReason};
 use proto::alerts::alert_book_client::AlertBookClient;
 use proto::alerts::{ChangeRequest, ReadRequest};
@@ -114,7 +114,12 @@ impl ControlClient {
         state: &ControlState,
         command: &AlertCommand,
     ) -> Result<(), SessionError> {
-        let request = ChangeRequest { command: command.encode().into() };
+        let encoded = if state.level >= ClusterLevel::GAP_STARTS {
+            command.encode()
+        } else {
+            command.without_gap_starts().encode()
+        };
+        let request = ChangeRequest { command: encoded.into() };
         let call = |channel: Channel| {
             let request = request.clone();
             async move { AlertBookClient::new(channel).change(request).await.map(tonic::Response::into_inner) }

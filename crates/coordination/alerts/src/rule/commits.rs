@@ -41,7 +41,7 @@ impl RuleAlerts {
         let removed = removed.filter(|labels| !self.alerts.contains_key(*labels));
         let removed: Vec<_> = removed.cloned().collect();
         // A successor must know of a gap even if it changed no alert.
-        let has_new_gap = self.settled_ms > self.committed_settled_ms && !self.committed.is_empty();
+        let has_new_gap = self.has_uncommitted_gap && !self.committed.is_empty();
         let is_some = !put.is_empty() || !removed.is_empty() || has_new_gap;
         is_some.then(|| RuleChange { removed, put, ..self.progress(rule) })
     }
@@ -58,6 +58,7 @@ impl RuleAlerts {
             rule,
             evaluated_ms,
             settled_ms: self.settled_ms,
+            before_gap_ms: self.held_if_fired_by(evaluated_ms),
             source: Arc::default(),
             removed: Vec::new(),
             put: Vec::new(),
@@ -87,7 +88,7 @@ impl RuleAlerts {
         for labels in change.alerts() {
             self.in_doubt.remove(labels);
         }
-        self.committed_settled_ms = change.settled_ms;
+        self.has_uncommitted_gap = false;
         if !change.source.is_empty() {
             self.source = Arc::clone(&change.source);
         }

@@ -65,6 +65,7 @@ impl RuleAlerts {
         if settling_ms > 0 {
             self.settled_ms = self.settled_ms.max(eval_ms.saturating_add(settling_ms));
             self.before_gap_ms = evaluated_ms;
+            self.has_uncommitted_gap = true;
         }
         for alert in self.alerts.values_mut().filter(|alert| alert.stage.state() == AlertState::Pending) {
             let active_at_ms = &mut alert.stage.active_at_ms;
