@@ -16,8 +16,8 @@ const STEP_MS: i64 = 5000;
 type FoundSamples = BTreeMap<ModelSeries, Vec<ResultSample>>;
 
 /// A sum by the label `g`, with what one series adds to it, given the samples in the window that ends at a time.
-struct CheckedQuery {
-    text: &'static str,
+struct CheckedQuery<'a> {
+    text: &'a str,
     metric: &'static str,
     window_ms: i64,
     of_window: fn(&[ResultSample], i64) -> Option<f64>,
@@ -28,11 +28,11 @@ const fn query(
     metric: &'static str,
     window_ms: i64,
     of_window: fn(&[ResultSample], i64) -> Option<f64>,
-) -> CheckedQuery {
+) -> CheckedQuery<'static> {
     CheckedQuery { text, metric, window_ms, of_window }
 }
 
-const QUERIES: [CheckedQuery; 5] = [
+const QUERIES: [CheckedQuery<'_>; 5] = [
     query("sum by (g) (sum_over_time(m[10s]))", "m", 10_000, sum),
     query("count by (g) (m)", "m", 300_000, |_, _| Some(1.0)),
     query("sum by (g) (rate(m[30s]))", "m", 30_000, rate_over_30s),
@@ -41,9 +41,9 @@ const QUERIES: [CheckedQuery; 5] = [
         Some(samples.len() as f64)
     }),
 ];
-const OVER_INTERVALS: CheckedQuery = query("sum by (g) (sum_over_time(m[5m]))", "m", RESOLUTION_MS, sum);
+const OVER_INTERVALS: CheckedQuery<'_> = query("sum by (g) (sum_over_time(m[5m]))", "m", RESOLUTION_MS, sum);
 /// Without the series whose senders name the cluster: an interval of two stored forms is only approximate.
-const OVER_EXACT_INTERVALS: CheckedQuery =
+const OVER_EXACT_INTERVALS: CheckedQuery<'_> =
     query("sum by (g) (sum_over_time(m{i!~'0|4|8'}[5m]))", "m", RESOLUTION_MS, sum);
 
 /// The raw samples of one comparison, and the tenant that asks.
@@ -81,10 +81,8 @@ impl Life {
     /// Compares a query over the time that is downsampled, by default and from intervals.
     async fn compare_intervals(&mut self, reference: &Reference<'_>, pushdown: (&str, &str)) {
         let steps = [self.model.history_border_ms(1), self.model.history_border_ms(4), RESOLUTION_MS];
-        if self.model.intervals_may_have_deleted {
-            // A default query would show deleted samples, since the rebuild cannot tell them from ones whose raw block has expired.
-            let from_raw = [pushdown, ("max_source_resolution", "0s")];
-            return self.compare_query(reference, &OVER_INTERVALS, steps, &from_raw).await;
+        if !self.model.revived_in_intervals.is_empty() {
+            return self.compare_beside_revived(reference, steps, pushdown).await;
         }
         self.compare_query(reference, &OVER_INTERVALS, steps, &[pushdown]).await;
         let mut in_one_form = reference.samples.clone();
@@ -97,6 +95,26 @@ impl Life {
             self.check_query(&reference, &OVER_EXACT_INTERVALS, steps, &from_intervals).await
         })
         .await;
+    }
+
+    /// Compares the raw samples of all series, and the default query over those of which nothing was removed. For the others it may
+    /// show deleted samples, since a rebuild cannot tell them from ones whose raw block has expired.
+    async fn compare_beside_revived(
+        &mut self,
+        reference: &Reference<'_>,
+        steps: [i64; 3],
+        pushdown: (&str, &str),
+    ) {
+        let from_raw = [pushdown, ("max_source_resolution", "0s")];
+        self.compare_query(reference, &OVER_INTERVALS, steps, &from_raw).await;
+        let revived = &self.model.revived_in_intervals;
+        let numbers: Vec<String> = revived.iter().map(|series| series.0.to_string()).collect();
+        let text = format!("sum by (g) (sum_over_time(m{{i!~'{}'}}[5m]))", numbers.join("|"));
+        let mut untouched = reference.samples.clone();
+        untouched.retain(|series, _| !revived.contains(series));
+        let reference = Reference { samples: &untouched, team: reference.team };
+        self.compare_query(&reference, &CheckedQuery { text: &text, ..OVER_INTERVALS }, steps, &[pushdown])
+            .await;
     }
 
     /// Reads everything. What a retention had removed comes back some time after that was corrected, so that is waited for.
@@ -187,7 +205,7 @@ impl Life {
     async fn compare_query(
         &mut self,
         reference: &Reference<'_>,
-        query: &CheckedQuery,
+        query: &CheckedQuery<'_>,
         steps: [i64; 3],
         more: &[(&str, &str)],
     ) {
@@ -199,7 +217,7 @@ impl Life {
     async fn check_query(
         &self,
         reference: &Reference<'_>,
-        query: &CheckedQuery,
+        query: &CheckedQuery<'_>,
         [start_ms, end_ms, step_ms]: [i64; 3],
         more: &[(&str, &str)],
     ) -> Result<(), String> {

@@ -101,8 +101,8 @@ pub(super) struct SampleModel {
     pub(super) is_expiring: bool,
     /// Late samples that were written before this time are in blocks.
     pub(super) late_published_ms: i64,
-    /// Whether a rebuild from blocks may have brought deleted or expired samples back in intervals alone.
-    pub(super) intervals_may_have_deleted: bool,
+    /// The series of which a rebuild from blocks may have brought deleted or expired samples back in intervals alone.
+    pub(super) revived_in_intervals: BTreeSet<ModelSeries>,
 }
 
 impl SampleModel {
@@ -117,7 +117,7 @@ impl SampleModel {
             totals: ModelSeries::deltas().map(|series| (series, 0.0)).collect(),
             is_expiring: false,
             late_published_ms: 0,
-            intervals_may_have_deleted: false,
+            revived_in_intervals: BTreeSet::new(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::fs;
 
 use super::Life;
 use super::cluster::{INGESTERS, PROCESSES, until};
-use super::model::labels;
+use super::model::{ModelSeries, labels};
 use crate::harness::now_ms;
 
 impl Life {
@@ -73,7 +73,9 @@ impl Life {
             write.sent_as = None;
         }
         model.undoable.clear();
-        model.intervals_may_have_deleted |= !model.deleted.is_empty() || model.is_expiring;
+        let was_removed =
+            |series: &ModelSeries| before.deleted.contains(series) || before.may_expire(*series);
+        model.revived_in_intervals.extend(ModelSeries::all().filter(was_removed));
         self.recover(&PROCESSES, &["--from-blocks"]).await;
 
         let present = self.cluster.labels.clone();
