@@ -10,14 +10,16 @@ use crate::harness::{ResultLabels, now_ms};
 use crate::reference;
 
 const HISTORY_SUM: &str = "sum(fleet_history)";
+/// Leaves out the samples of a catch-up, which lie between the minutes. They stay in late heads, and retention removes only blocks.
+const PUBLISHED_HISTORY_SUM: &str = "sum(last_over_time(fleet_history[1ms]))";
 
 /// Sets six minutes for six months, and corrects that.
 pub(super) async fn mistype_retention(fleet: &Fleet, site: Site) -> Result<(), String> {
     allow_missing(fleet, site, i64::MAX);
     set_retention(fleet, site, "6m").await;
-    let removed = wait_for_history(fleet, &[site.other()]).await;
+    let removed = wait_for_history(fleet, PUBLISHED_HISTORY_SUM, &[site.other()]).await;
     set_retention(fleet, site, RETENTION).await;
-    let restored = wait_for_history(fleet, &Site::BOTH).await;
+    let restored = wait_for_history(fleet, HISTORY_SUM, &Site::BOTH).await;
     allow_missing(fleet, site, now_ms());
     removed.and(restored)?;
     reference::check_nothing_lost(fleet, site).await
@@ -43,7 +45,7 @@ pub(super) async fn delete_and_cancel(fleet: &Fleet, site: Site) -> Result<(), S
         }
     })
     .await?;
-    let removed = wait_for_history(fleet, &[site.other()]).await;
+    let removed = wait_for_history(fleet, HISTORY_SUM, &[site.other()]).await;
     let listed = queriers[1].data("/api/v1/admin/tsdb/deletes", &[]).await?;
     let deletes = listed.as_array().ok_or("no list of deletes")?;
     if deletes.len() > attempts || deletes.iter().all(|delete| delete["state"] != "undoable") {
@@ -75,10 +77,10 @@ fn allow_missing(fleet: &Fleet, site: Site, until_ms: i64) {
 }
 
 /// Waits until every querier shows the history of exactly these clusters.
-async fn wait_for_history(fleet: &Fleet, sites: &[Site]) -> Result<(), String> {
+async fn wait_for_history(fleet: &Fleet, query: &str, sites: &[Site]) -> Result<(), String> {
     let expected = vec![(ResultLabels::new(), fleet.history.sums(sites))];
     for (name, querier) in fleet.queriers() {
-        let look = async || expect_equal(&name, &fleet.history.ask(&querier, HISTORY_SUM).await?, &expected);
+        let look = async || expect_equal(&name, &fleet.history.ask(&querier, query).await?, &expected);
         wait_for(&format!("the history of {sites:?}"), look).await?;
     }
     Ok(())
