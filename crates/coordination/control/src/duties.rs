@@ -134,8 +134,10 @@ impl ControlLeader {
     /// Returns the commands to propose. Pure except for the lease table and the list of waits.
     fn plan(&self, state: &ControlState, now: Instant) -> Vec<ControlCommand> {
         let mut commands = Vec::new();
+        let mut expires_ingester = false;
         for (node, epoch) in self.plane.leases.lapsed(state, self.plane.config.lease, now) {
             if let Some(member) = state.members.get(&node) {
+                expires_ingester |= member.role == MemberRole::Ingester;
                 warn!(role = %member.role, name = member.name, %node, %epoch, "membership expired");
             }
             commands.push(ControlCommand::Expire { node, epoch });
@@ -153,6 +155,10 @@ impl ControlLeader {
             }
         }
         commands.extend(self.plan_limits(state));
+        // This state still has that ingester as live, so the planner might give it the vote of one that is. The next round knows better.
+        if expires_ingester {
+            return commands;
+        }
         let replace_after = self.plane.leases.median_duration(state, MedianSetting::ReplaceAfterMs);
         let replace_after = replace_after.unwrap_or(self.config.replace_after);
         let is_lost = |node| away.get(&node).is_some_and(|away| *away >= replace_after);
