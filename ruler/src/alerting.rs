@@ -373,14 +373,9 @@ impl GroupAlerts {
     }
 
     /// Sends a rule's alerts to the Alertmanagers.
-    pub(crate) async fn send_alerts(
-        &self,
-        (index, rule): (usize, &AlertingRule),
-        at_ms: TimestampMs,
-        membership: LiveMembership,
-    ) {
+    pub(crate) async fn send_alerts(&self, index: usize, at_ms: TimestampMs, membership: LiveMembership) {
         if let Some(alerts) = self.find_rule(index).and_then(HeldRule::loaded) {
-            self.notices.send_due((index, rule), &alerts, at_ms, (membership, self.right().epoch)).await;
+            self.notices.send_due(index, &alerts, at_ms, (membership, self.right().epoch)).await;
         }
     }
 

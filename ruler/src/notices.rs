@@ -77,12 +77,17 @@ impl GroupNotices {
     /// Sends the alerts of a rule that are due.
     pub(crate) async fn send_due(
         &self,
-        (index, rule): (usize, &AlertingRule),
+        index: usize,
         alerts: &SharedAlerts,
-        at_ms: TimestampMs,
+        eval_ms: TimestampMs,
         right: (LiveMembership, Epoch),
     ) {
-        let notices = alerts.lock().notices(at_ms, &self.options((index, rule)), &self.settings.times);
+        // Counted from a slow evaluation's time, the end could have passed already, which would resolve the alerts. Watchdog must end then.
+        let is_heartbeat = self.group.inputs.rules[index].is_heartbeat;
+        let valid_from_ms = if is_heartbeat { eval_ms } else { eval_ms.max(TimestampMs::now()) };
+        let times = &self.settings.times;
+        let notices =
+            alerts.lock().notices(eval_ms, valid_from_ms + times.validity_ms(self.group.interval_ms), times);
         self.send(index, notices, self.make_send_right(right)).await;
     }
 

@@ -4,7 +4,7 @@
 //! test where possible.
 
 /// Seed and the bug it found.
-pub(crate) const NAMED: [(u64, &str); 11] = [
+pub(crate) const NAMED: [(u64, &str); 12] = [
     (1, "a group that stopped kept the host of shards spinning, and the process from ending"),
     (2, "the same, with another disk"),
     (1001, "the control group was given two voters, one of them away, and never had a leader again"),
@@ -19,7 +19,11 @@ pub(crate) const NAMED: [(u64, &str); 11] = [
         "a node deleted its replica just after the leader had added it again, and was not refilled",
     ),
     (1_798_933_811, "a shard's replica moved to an ingester in the round in which its membership expired"),
-    (1_798_934_315, "the same, with a voter of the control group"),
+    (
+        1_798_933_914,
+        "a ruler that was paused during an evaluation sent firing alerts with an end that had passed",
+    ),
+    (1_798_934_315, "a vote of the control group moved to an ingester whose membership was expiring"),
     (2_453_365_786, "the check blamed the cluster for refusing an old release with an empty disk"),
     (
         3_430_074_207,

@@ -179,7 +179,7 @@ impl GroupEvaluator {
         }
         let evaluation = evaluation?;
         self.status.note_alerts(index, evaluation.active);
-        self.alerts.send_alerts((index, rule), eval_ms, membership).await;
+        self.alerts.send_alerts(index, eval_ms, membership).await;
         let series = evaluation.series.into_iter().map(|(labels, value)| (labels, SampleValue::Float(value)));
         Ok((series.collect(), evaluation.overflow))
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use model::ErrorKind;
 use proto::error::status;
@@ -114,6 +115,28 @@ async fn a_query_without_an_answer_resolves_nothing() {
     }
     assert_eq!(active_at(&ruler), active_at_ms);
     stop(context).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_evaluation_that_outlasts_the_validity_of_a_notice_ends_only_watchdog() {
+    for (expression, is_firing) in [("up", true), ("vector(1)", false)] {
+        let rules =
+            format!("groups: [{{name: g, interval: 1s, rules: [{{alert: A, expr: '{expression}'}}]}}]");
+        let mut bench = RulerBench::new(&rules).await;
+        bench.alerts.times.resend_delay_ms = 1_000;
+        bench.query_delay = Duration::from_secs(5);
+        bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 0.0)])).await;
+        bench.raise_level().await;
+        let mut notified = bench.add_alertmanager();
+        let (context, _ruler) = bench.start("r").await;
+        for _ in 0..5 {
+            let alerts = within_deadline(notified.recv()).await.expect("the Alertmanager runs");
+            let ends_at: jiff::Timestamp =
+                alerts[0]["endsAt"].as_str().expect("a text").parse().expect("a time");
+            assert_eq!(ends_at.as_millisecond() > now_ms(), is_firing, "{alerts:?}");
+        }
+        stop(context).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -56,6 +56,7 @@ type Script = Arc<dyn Fn(&str, i64) -> QueryResult + Send + Sync>;
 struct TestQuerier {
     name: &'static str,
     script: Script,
+    delay: Duration,
     stored: StoredValues,
     events: mpsc::UnboundedSender<RulerEvent>,
 }
@@ -65,6 +66,9 @@ impl Query for TestQuerier {
     async fn instant(&self, request: Request<InstantRequest>) -> Result<Response<InstantResponse>, Status> {
         let InstantRequest { query, time_ms, .. } = request.into_inner();
         drop(self.events.send(RulerEvent::QueryRequest(self.name, query.clone(), time_ms)));
+        if !self.delay.is_zero() {
+            tokio::time::sleep(self.delay).await;
+        }
         let sample = |(labels, value): (LabelSet, f64)| Sample {
             labels: labels.as_bytes().to_vec().into(),
             time_ms,
@@ -154,6 +158,8 @@ pub(super) struct RulerBench {
     alerting: AlertingConfig,
     pub(super) alerts: AlertSettings,
     pub(super) catch_up_max_age: Duration,
+    /// How long the queriers that are added from now on take for a rule's query.
+    pub(super) query_delay: Duration,
     /// Takes the place of the one that records events.
     pub(super) appender: Option<Arc<dyn Appender>>,
     pub(super) late_appender: Option<Arc<dyn Appender>>,
@@ -186,6 +192,7 @@ impl RulerBench {
         let (sender, events) = mpsc::unbounded_channel();
         Self {
             dialer: StreamDialer::default(),
+            query_delay: Duration::ZERO,
             stored: StoredValues::default(),
             dir,
             alerting: AlertingConfig::default(),
@@ -220,6 +227,7 @@ impl RulerBench {
         let querier = TestQuerier {
             name,
             script: Arc::new(script),
+            delay: self.query_delay,
             stored: self.stored.clone(),
             events: self.sender.clone(),
         };

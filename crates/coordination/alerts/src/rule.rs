@@ -308,14 +308,13 @@ impl RuleAlerts {
         self.withholds_news = false;
     }
 
-    /// Returns the notices that are due at a time, and marks them as sent.
+    /// Returns the notices that are due at an evaluation, and marks them as sent. Firing alerts end at `ends_at_ms`.
     pub fn notices(
         &mut self,
         at_ms: TimestampMs,
-        options: &RuleOptions,
+        ends_at_ms: TimestampMs,
         times: &AlertTimes,
     ) -> Vec<AlertNotice> {
-        let ends_at_ms = at_ms + times.validity_ms(options.interval_ms);
         let mut notices = Vec::new();
         let committed = self.withholds_news.then_some(&self.committed);
         for (labels, alert) in

@@ -39,6 +39,11 @@ fn labels(name: &str) -> LabelSet {
     LabelSet::from_pairs([("alertname", "A"), ("i", name)])
 }
 
+/// Returns the notices of an evaluation that took no time.
+fn take_notices(loaded: &mut RuleAlerts, at_ms: TimestampMs, options: &RuleOptions) -> Vec<AlertNotice> {
+    loaded.notices(at_ms, at_ms + TIMES.validity_ms(options.interval_ms), &TIMES)
+}
+
 /// Evaluates at one time after another: `x` the series is there, `_` it is not, `?` no ruler evaluates, `e` the query is not answered.
 /// Returns the states: `p` pending, `f` firing, `r` resolved, `.` none; in upper case where a notice was sent.
 fn states(script: &str, options: RuleOptions) -> String {
@@ -49,12 +54,12 @@ fn states(script: &str, options: RuleOptions) -> String {
             '?' => return '?',
             'e' => {
                 loaded.note_unavailable(TimestampMs(at_ms));
-                loaded.notices(TimestampMs(at_ms), &options, &TIMES)
+                take_notices(&mut loaded, TimestampMs(at_ms), &options)
             }
             _ => {
                 let result = if now == 'x' { vec![found("a", minute as f64)] } else { Vec::new() };
                 assert_eq!(loaded.evaluate(result, TimestampMs(at_ms), &options, &TIMES), Ok(()));
-                loaded.notices(TimestampMs(at_ms), &options, &TIMES)
+                take_notices(&mut loaded, TimestampMs(at_ms), &options)
             }
         };
         let active = loaded.active().next().map(|(_, alert)| alert.stage.state());
@@ -290,18 +295,18 @@ fn notices_have_prometheus_s_times() {
         ends_at_ms,
     };
     assert_eq!(
-        loaded.notices(TimestampMs(1000), &settings, &TIMES),
+        take_notices(&mut loaded, TimestampMs(1000), &settings),
         [notice(TimestampMs(1000 + 8 * MINUTE))]
     );
-    assert_eq!(loaded.notices(TimestampMs(1000 + MINUTE - 1), &settings, &TIMES), []);
+    assert_eq!(take_notices(&mut loaded, TimestampMs(1000 + MINUTE - 1), &settings), []);
     assert_eq!(
-        loaded.notices(TimestampMs(1000 + MINUTE), &settings, &TIMES),
+        take_notices(&mut loaded, TimestampMs(1000 + MINUTE), &settings),
         [notice(TimestampMs(1000 + 9 * MINUTE))]
     );
     assert_eq!(loaded.prolong(None, TimestampMs(99)).collect::<Vec<_>>(), [notice(TimestampMs(99))]);
     loaded.evaluate(Vec::new(), TimestampMs(1001 + MINUTE), &settings, &TIMES).expect("nothing");
     assert_eq!(
-        loaded.notices(TimestampMs(1001 + MINUTE), &settings, &TIMES),
+        take_notices(&mut loaded, TimestampMs(1001 + MINUTE), &settings),
         [notice(TimestampMs(1001 + MINUTE))],
         "at once when it is over"
     );
@@ -338,7 +343,7 @@ fn the_timelines_of_the_compliance_tests() {
             let is_active = active.iter().any(|(from, to)| (*from..*to).contains(&at_s));
             let result = if is_active { vec![found("a", 11.0)] } else { Vec::new() };
             loaded.evaluate(result, TimestampMs(at_s * 1000), &settings, &TIMES).expect("one series");
-            let notices = loaded.notices(TimestampMs(at_s * 1000), &settings, &TIMES);
+            let notices = take_notices(&mut loaded, TimestampMs(at_s * 1000), &settings);
             notified.extend(notices.iter().map(|notice| {
                 let is_over = notice.ends_at_ms <= TimestampMs(at_s * 1000);
                 assert!(is_over || notice.ends_at_ms == TimestampMs((at_s + 240) * 1000), "{name} at {at_s}");
@@ -408,7 +413,7 @@ fn what_may_not_be_committed_is_told_to_nobody() {
         .expect("they differ");
     loaded.withhold_news();
     assert_eq!(starts(loaded.prolong(None, TimestampMs(2 * MINUTE)).collect::<Vec<_>>()), [labels("a")]);
-    assert_eq!(starts(loaded.notices(TimestampMs(2 * MINUTE), &settings, &TIMES)), [labels("a")]);
+    assert_eq!(starts(take_notices(&mut loaded, TimestampMs(2 * MINUTE), &settings)), [labels("a")]);
     loaded.note_committed(&loaded.changes(id).expect("one is new"));
     assert_eq!(
         starts(loaded.prolong(None, TimestampMs(2 * MINUTE)).collect::<Vec<_>>()),
@@ -464,7 +469,7 @@ fn a_bad_result_tells_nobody() {
     let many = loaded.evaluate(vec![found("a", 1.0), found("b", 2.0)], TimestampMs(MINUTE), &limited, &TIMES);
     assert_eq!(many, Err(RuleError::Limit { limit: 1, alerts: 2 }));
     assert_eq!(
-        (loaded.active().count(), loaded.notices(TimestampMs(MINUTE), &limited, &TIMES)),
+        (loaded.active().count(), take_notices(&mut loaded, TimestampMs(MINUTE), &limited)),
         (0, Vec::new())
     );
 }
@@ -595,6 +600,6 @@ fn annotations_are_shared() {
     let alert = FoundAlert { labels: labels("a"), annotations: Arc::clone(&annotations), value: 1.0 };
     let mut loaded = RuleAlerts::default();
     loaded.evaluate(vec![alert], TimestampMs(0), &options(0, 0), &TIMES).expect("one series");
-    let notified = loaded.notices(TimestampMs(0), &options(0, 0), &TIMES);
+    let notified = take_notices(&mut loaded, TimestampMs(0), &options(0, 0));
     assert!(Arc::ptr_eq(&notified[0].annotations, &annotations), "a storm does not copy texts");
 }
