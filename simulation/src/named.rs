@@ -4,7 +4,7 @@
 //! test where possible.
 
 /// Seed and the bug it found.
-pub(crate) const NAMED: [(u64, &str); 12] = [
+pub(crate) const NAMED: [(u64, &str); 13] = [
     (1, "a group that stopped kept the host of shards spinning, and the process from ending"),
     (2, "the same, with another disk"),
     (1001, "the control group was given two voters, one of them away, and never had a leader again"),
@@ -18,6 +18,7 @@ pub(crate) const NAMED: [(u64, &str); 12] = [
         2_373_003_041,
         "a node deleted its replica just after the leader had added it again, and was not refilled",
     ),
+    (1_798_933_662, "the time of an evaluation was committed after its changes had failed, which hid a gap"),
     (1_798_933_811, "a shard's replica moved to an ingester in the round in which its membership expired"),
     (
         1_798_933_914,

@@ -279,6 +279,7 @@ impl GroupAlerts {
             alerts.lock().clear();
         }
         self.commit(id, alerts, eval_ms).await?;
+        alerts.lock().release_news();
         let Some(change) = alerts.lock().last_evaluation(id) else {
             self.held.rules.remove(&id);
             return Ok(());

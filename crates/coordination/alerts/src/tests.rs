@@ -431,6 +431,23 @@ fn what_may_not_be_committed_is_told_to_nobody() {
 }
 
 #[test]
+fn the_time_of_an_evaluation_is_not_committed_before_its_changes() {
+    let settings = options(5, 0);
+    let mut state = AlertingState::default();
+    let mut ruler = TestRuler::take(&mut state, 1);
+    ruler.step(&mut state, vec![found("a", 1.0)], 0, &settings);
+    ruler.loaded.note_takeover();
+    ruler.step_unanswered(None, vec![found("a", 1.0)], 4 * MINUTE, &settings);
+    ruler.loaded.withhold_news();
+    let rules = ruler.loaded.last_evaluation(ruler.rule).into_iter().collect();
+    assert_eq!(state.apply(AlertCommand::Change { right: ruler.right.clone(), rules }), Ok(()));
+    let mut successor = TestRuler::take(&mut state, 2);
+    successor.loaded.note_takeover();
+    let (active, ..) = successor.step(&mut state, vec![found("a", 1.0)], 5 * MINUTE, &settings);
+    assert_eq!(active[0].1.state(), AlertState::Pending, "the gap does not count towards for");
+}
+
+#[test]
 fn an_alert_is_removed_from_the_state_unless_all_its_changes_were_refused() {
     let id = RuleId::new("A", [], 0);
     for (sent, refused) in [(1, 0), (1, 1), (2, 1), (2, 2)] {

@@ -47,9 +47,10 @@ impl RuleAlerts {
     }
 
     /// Returns a change that records only the last evaluation; without it a successor would mistake the time since then for an
-    /// outage. `None` when the alert state has no alerts of the rule.
+    /// outage. `None` when the alert state has no alerts of the rule, or may lack the changes of that evaluation: a successor would then
+    /// count a gap before it towards `for`.
     pub fn last_evaluation(&self, rule: RuleId) -> Option<RuleChange> {
-        (!self.committed.is_empty()).then(|| self.progress(rule))
+        (!self.committed.is_empty() && !self.withholds_news).then(|| self.progress(rule))
     }
 
     fn progress(&self, rule: RuleId) -> RuleChange {
