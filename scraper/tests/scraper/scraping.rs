@@ -86,6 +86,19 @@ async fn samples_labels_reports_and_metadata() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_is_not_scraped_before_it_has_its_level() {
+    let cluster = ScraperCluster::without_shards(tests::control::LONG_LEASE);
+    let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
+    let running = cluster.scraper("scraper-0", &job("node", &target, "")).await;
+    let is_waiting =
+        || running.context.ready().is_err_and(|reasons| reasons.concat().contains("bootstrapped"));
+    until("the scraper to wait, or to scrape", async || is_waiting() || target.requests() > 0).await;
+    assert_eq!(target.requests(), 0);
+    cluster.raise_level();
+    until("a scrape", async || target.requests() > 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn relabeling_is_shown_step_by_step() {
     let cluster = ScraperCluster::start();
     let target = HttpTarget::start(TargetPage::text("")).await;

@@ -78,10 +78,18 @@ impl ScraperCluster {
     }
 
     pub(crate) fn with_lease(shards: u32, lease: Duration) -> Self {
+        let cluster = Self::without_shards(lease);
+        let node = cluster.control.add_member(MemberRole::Ingester, "ingester-0", INGESTER);
+        cluster
+            .control
+            .apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![node]; shards as usize]) });
+        cluster
+    }
+
+    /// Starts a cluster that has neither raised its level nor placed its shards.
+    pub(crate) fn without_shards(lease: Duration) -> Self {
         let connector = Connector::default();
         let control = MemControl::new(&connector, lease).bootstrapped();
-        let node = control.add_member(MemberRole::Ingester, "ingester-0", INGESTER);
-        control.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![node]; shards as usize]) });
         let (records, recorded) = mpsc::unbounded_channel();
         let (metadata, noted) = mpsc::unbounded_channel();
         let faults = Arc::<ingest::AppendFaults>::default();
