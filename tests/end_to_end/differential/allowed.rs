@@ -221,6 +221,15 @@ pub(super) const OLDER: &[AllowedDifference] = &[
         },
     },
     AllowedDifference {
+        reason: "after 3.5, a quantile that falls on a sample is that sample, and not NaN if the next one is infinite",
+        covers: |case, ours, theirs| {
+            let has_quantile = ["quantile(", "quantile by", "quantile without", "quantile_over_time("]
+                .iter()
+                .any(|text| case.query.replace("histogram_quantile", "").contains(text));
+            has_quantile && has_nan(theirs) && same(&with_nan_of(ours, theirs), theirs, case)
+        },
+    },
+    AllowedDifference {
         reason: "after 3.5, the fraction of a classic histogram from within its first bucket is a number",
         covers: |case, ours, theirs| {
             case.query.contains("histogram_fraction(") && has_nan(theirs) && !has_errors(ours, theirs)
@@ -332,6 +341,24 @@ fn remove_nan_buckets(response: &mut QueryResponse) {
             value.extend(buckets.chunks(4).filter(|bucket| bucket[3] != "NaN").flatten().cloned());
         }
     }
+}
+
+/// Returns our response with NaN wherever theirs has it.
+fn with_nan_of(ours: &QueryResponse, theirs: &QueryResponse) -> QueryResponse {
+    let theirs = theirs.by_labels();
+    let mut ours = ours.clone();
+    for (labels, points) in &mut ours.series {
+        let Some(their_points) = theirs.get(&*labels) else { continue };
+        for (time, value) in points {
+            if their_points
+                .iter()
+                .any(|(their_time, their_value)| their_time == time && their_value == &["NaN"])
+            {
+                *value = vec!["NaN".to_owned()];
+            }
+        }
+    }
+    ours
 }
 
 fn has_nan(response: &QueryResponse) -> bool {
