@@ -51,5 +51,5 @@ async fn a_stored_alert_that_was_held_keeps_its_start() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack(&stored().join("0.7.0-level-8-held"), dir.path());
     let norn = start(BinaryRelease::Today, dir.path()).await;
-    assert_eq!(wait_for_evaluation(&norn).await["activeAt"], "ACTIVE_AT");
+    assert_eq!(wait_for_evaluation(&norn).await["activeAt"], "2027-01-03T03:10:42.213Z");
 }
