@@ -12,7 +12,7 @@ use proto::control::GroupStatus;
 use crate::clients::{decode, series_of};
 use crate::environment::{SimulationEnvironment, address_of};
 use crate::history::SeriesNumber;
-use crate::survival;
+use crate::survival::{self, ScaleIns};
 
 /// Everything observed so far.
 #[derive(Default)]
@@ -26,6 +26,7 @@ pub(crate) struct InvariantChecker {
     leaders: BTreeSet<(u32, u64, u64)>,
     /// Ingesters whose replicas were all moved away.
     drained: BTreeSet<NodeId>,
+    scale_ins: ScaleIns,
     /// How many changes of placement were checked.
     placements: usize,
     /// How many members were removed.
@@ -63,7 +64,8 @@ impl InvariantChecker {
     }
 
     fn no_change_survives_less(&mut self, state: &ControlState, environment: &SimulationEnvironment) {
-        match survival::check_changes(&self.newest, state) {
+        self.scale_ins.note(state);
+        match survival::check_changes(&self.newest, state, &self.scale_ins) {
             Ok(changes) => self.placements += changes,
             Err(how) => {
                 environment.violations.record("no automatic change leaves a group able to survive less", &how)

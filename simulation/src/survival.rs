@@ -2,6 +2,8 @@
 //!
 //! Each change of a group's voters is compared with keeping them. The check counts by itself, and shares no code with the planner.
 
+use std::collections::BTreeSet;
+
 use cluster::{ClusterMember, ControlState, GroupName, GroupPlacement};
 use model::NodeId;
 
@@ -36,16 +38,35 @@ impl SurvivedLosses {
     }
 }
 
+/// The placements, by group and epoch, under which an operator was scaling in.
+///
+/// The planner may have decided to shrink such a group just before the operator called that off.
+#[derive(Default)]
+pub(crate) struct ScaleIns(BTreeSet<(GroupName, u64)>);
+
+impl ScaleIns {
+    pub(crate) fn note(&mut self, state: &ControlState) {
+        if state.members.values().any(|member| member.draining) {
+            self.0.extend(state.groups().map(|(group, placement)| (group, placement.epoch)));
+        }
+    }
+}
+
 /// Checks the changes of placement between two states, and returns their number.
 ///
 /// # Errors
 /// A description of the first change after which a group survives less.
-pub(crate) fn check_changes(before: &ControlState, after: &ControlState) -> Result<usize, String> {
+pub(crate) fn check_changes(
+    before: &ControlState,
+    after: &ControlState,
+    scale_ins: &ScaleIns,
+) -> Result<usize, String> {
     let mut changes = 0;
     for (group, new) in after.groups() {
         let Some(old) = find_predecessor(before, after, group) else { continue };
+        let is_draining = before.members.values().chain(after.members.values()).any(|member| member.draining);
         let is_scaled_in = new.replicas.len() < old.replicas.len()
-            && before.members.values().chain(after.members.values()).any(|member| member.draining);
+            && (is_draining || scale_ins.0.contains(&(group, old.epoch)));
         // To call a change off is to do nothing.
         let keeps_voters = new.replicas == old.voters;
         if is_scaled_in || keeps_voters {
@@ -109,7 +130,7 @@ mod tests {
         let mut after = before.clone();
         let replicas = new.iter().copied().map(NodeId).collect();
         after.apply(ControlCommand::Place { group: GroupName::Control, epoch: 0, replicas });
-        check_changes(&before, &after)
+        check_changes(&before, &after, &ScaleIns::default())
     }
 
     /// The changes are those that release 0.5.0 logs once node 2 has been down for `replace_after`.
