@@ -69,6 +69,9 @@ def open_terminal(norn: str) -> Iterator[Servers]:
         except BaseException:
             for name, command in servers.commands.items():
                 print(f"--- {' '.join(command)}", *servers.log(name).splitlines()[-20:], sep="\n")
+            # The processes of `norn cluster` log into files of their own, which are removed with the lab.
+            for log in sorted(Path().glob("data/cluster/*/norn.log")):
+                print(f"--- {log}", *log.read_text(errors="replace").splitlines()[-20:], sep="\n")
             raise
         finally:
             servers.terminate()
