@@ -97,6 +97,9 @@ class Upgrade(unittest.TestCase):
     def test_the_values_of_0_6_change_nothing_immutable_and_no_setting(self) -> None:
         self.assert_values_change_nothing("0.6.0")
 
+    def test_the_values_of_0_7_change_nothing_immutable_and_no_setting(self) -> None:
+        self.assert_values_change_nothing("0.7.0")
+
     def assert_values_change_nothing(self, version: str) -> None:
         shutil.unpack_archive(CHART.parent / f"released/norn-{version}.tgz", self.directory / version)
         released = self.directory / version / "norn"

@@ -17,7 +17,7 @@ use crate::FormatError;
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// First release that reads each level.
-const LEVELS: [&str; 9] = [
+const LEVELS: [&str; 10] = [
     "0.1.0", // Does not know levels.
     "0.2.0", // Command::RaiseLevel; compressed appends in the logs of shards; the alert state; notifiers and their state; Command::RequireKey.
     "0.2.0", // Limits of series: Command::SetSeriesLimits and ReportHeads, entries and snapshots of shards; heads that keep published samples.
@@ -27,6 +27,7 @@ const LEVELS: [&str; 9] = [
     "0.5.0", // See the constants of level 6 below.
     "0.6.0", // See the constants of level 7 below.
     "0.7.0", // See the constants of level 8 below.
+    "0.8.0", // See the constants of level 9 below.
 ];
 
 /// Formats that members may write; 0 is the format of the first release.
@@ -51,6 +52,8 @@ impl ClusterLevel {
     pub const HA_PAIR_SPANS: Self = Self(4);
     /// Since this level a sample in a batch can be a delta.
     pub const DELTAS: Self = Self(4);
+    /// Since this level a delta has a hash of its origin, which tells equal deltas of different senders from a retry.
+    pub const DELTA_ORIGINS: Self = Self(9);
     /// Since this level the external labels and the out-of-order window can change.
     pub const CHANGEABLE_SETTINGS: Self = Self(4);
     /// Since this level writers leave the cluster's own labels out of a series, and all readers find it in both forms.
