@@ -10,5 +10,7 @@ seeds         the command line
 invented      a test of its own: faults after which rules could store what no undisturbed server has
 late_results  the processes of that test, and its checks
 objectives    a test of its own: restarts of rulers whose groups record the same names
+gaps          a test of its own: alerts are held while their input is missing, and no longer
+incidents     the processes and rules of that test
 long_outages  a test of its own: kube-prometheus's rules after ten minutes of outage
 """

@@ -14,7 +14,7 @@ from harness.processes import Lab
 
 from .twins import Mismatch
 
-PORTS_PER_SEED = 40
+PORTS_PER_SEED = 50
 
 Schedule = Callable[[Lab, argparse.Namespace, int], None]
 
