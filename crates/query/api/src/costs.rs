@@ -4,7 +4,8 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{TenantScope, TimestampMs};
+use access::Caller;
+use model::TimestampMs;
 use serde::Serialize;
 
 use crate::{QueryOrigin, Steps, as_json};
@@ -36,8 +37,7 @@ impl CostGrouping {
 /// The cost of one query.
 #[derive(Clone, Debug)]
 pub(crate) struct EndedQuery {
-    /// What it could read.
-    pub(crate) scope: TenantScope,
+    pub(crate) sender: Caller,
     pub(crate) text: Arc<str>,
     pub(crate) steps: Steps,
     pub(crate) origin: Arc<QueryOrigin>,
@@ -98,10 +98,14 @@ impl Ended {
         self.0.push_back(query);
     }
 
-    /// Returns the cost of each group that was asked within a scope, longest total evaluation time first.
-    pub(crate) fn costs(&self, scope: &TenantScope, grouping: CostGrouping) -> Vec<QueryCost> {
+    /// Returns the cost of each group of queries whose senders are visible, longest total evaluation time first.
+    pub(crate) fn costs(
+        &self,
+        is_visible: impl Fn(&Caller) -> bool,
+        grouping: CostGrouping,
+    ) -> Vec<QueryCost> {
         let mut groups = HashMap::new();
-        for query in self.0.iter().filter(|query| scope.covers(&query.scope)) {
+        for query in self.0.iter().filter(|query| is_visible(&query.sender)) {
             let Some(key) = grouping.key(query) else { continue };
             let cost = groups.entry(key).or_insert_with(|| QueryCost::new(query));
             cost.add(query);
@@ -156,7 +160,7 @@ mod tests {
 
     fn query(text: &str, seconds: u64, peak_bytes: u64) -> EndedQuery {
         EndedQuery {
-            scope: TenantScope::All,
+            sender: Caller::UNRESTRICTED,
             text: text.into(),
             steps: Steps::instant(TimestampMs(0)),
             origin: Arc::default(),
@@ -173,7 +177,7 @@ mod tests {
     fn queries_of_one_text_cost_together() {
         let mut ended = Ended::default();
         [query("b", 3, 5), query("a", 4, 1), query("b", 2, 7)].into_iter().for_each(|one| ended.push(one));
-        let costs = ended.costs(&TenantScope::All, CostGrouping::Text);
+        let costs = ended.costs(|_| true, CostGrouping::Text);
         let seconds = costs.iter().map(|cost| (&*cost.text, cost.evaluated.as_secs())).collect::<Vec<_>>();
         assert_eq!(seconds, [("b", 5), ("a", 4)], "the dearest first");
         let b = &costs[0];
@@ -186,7 +190,7 @@ mod tests {
         let mut ended = Ended::default();
         ended.push(query("old", 9, 0));
         (0..ENDED_MAX).for_each(|_| ended.push(query("new", 1, 0)));
-        let costs = ended.costs(&TenantScope::All, CostGrouping::Text);
+        let costs = ended.costs(|_| true, CostGrouping::Text);
         assert_eq!(costs.iter().map(|cost| (&*cost.text, cost.count)).collect::<Vec<_>>(), [("new", 10_000)]);
     }
 }

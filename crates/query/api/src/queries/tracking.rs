@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::Caller;
-use model::{TenantScope, TimestampMs};
+use model::TimestampMs;
 use promql::QueryControl;
 use tokio::time::Instant;
 
@@ -41,8 +41,7 @@ pub struct ActiveQuery {
 }
 
 struct RunningQuery {
-    /// What it can read.
-    scope: TenantScope,
+    sender: Caller,
     text: Arc<str>,
     steps: Steps,
     origin: Arc<QueryOrigin>,
@@ -90,7 +89,7 @@ impl Drop for TrackedQuery<'_> {
         let samples_read = self.report.samples_read.max(entry.control.samples_read());
         self.caller.count_query(samples_read, self.report.evaluated);
         self.queries.ended.lock().push(EndedQuery {
-            scope: entry.scope,
+            sender: entry.sender,
             text: entry.text,
             steps: entry.steps,
             origin: entry.origin,
@@ -104,12 +103,24 @@ impl Drop for TrackedQuery<'_> {
     }
 }
 
+/// Returns whether a caller may see and cancel the queries of a sender, which takes all of the sender's tenants.
+///
+/// The right to read a team's series is not enough: a team that shares its series does not share who asks what.
+fn may_see(caller: &Caller, sender: &Caller) -> bool {
+    match (caller.tenants(), sender.tenants()) {
+        // An empty list stands for all tenants.
+        ([], _) => true,
+        (_, []) => false,
+        (own, needed) => needed.iter().all(|tenant| own.contains(tenant)),
+    }
+}
+
 impl Queries {
-    /// Returns the queries that run or wait within the caller's scope, the oldest first.
+    /// Returns the caller's own queries that run or wait, the oldest first.
     pub fn active(&self, caller: &Caller) -> Vec<ActiveQuery> {
         let mut visible = Vec::new();
         for (id, entry) in &self.active.lock().by_id {
-            if caller.readable().covers(&entry.scope) {
+            if may_see(caller, &entry.sender) {
                 visible.push(ActiveQuery {
                     id: *id,
                     text: Arc::clone(&entry.text),
@@ -126,15 +137,15 @@ impl Queries {
         visible
     }
 
-    /// Returns the cost of recent queries within the caller's scope, most expensive first.
+    /// Returns the cost of the caller's own recent queries, most expensive first.
     pub(crate) fn costs(&self, caller: &Caller, grouping: CostGrouping) -> Vec<QueryCost> {
-        self.ended.lock().costs(caller.readable(), grouping)
+        self.ended.lock().costs(|sender| may_see(caller, sender), grouping)
     }
 
-    /// Stops a query; `false` when there is none by that id within the caller's scope.
+    /// Stops a query; `false` when the caller has none by that id.
     pub fn cancel(&self, caller: &Caller, id: u64) -> bool {
         let control = match self.active.lock().by_id.get(&id) {
-            Some(entry) if caller.readable().covers(&entry.scope) => entry.control.clone(),
+            Some(entry) if may_see(caller, &entry.sender) => entry.control.clone(),
             _ => return false,
         };
         control.cancel();
@@ -152,7 +163,7 @@ impl Queries {
         let began = Instant::now();
         let text: Arc<str> = request.text[..request.text.floor_char_boundary(TEXT_BYTES_MAX)].into();
         let entry = RunningQuery {
-            scope: caller.readable().clone(),
+            sender: caller.clone(),
             text: Arc::clone(&text),
             steps: request.steps,
             origin: Arc::clone(origin),

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use access::Caller;
 use axum::Router;
 use axum::body::Body;
 use futures::FutureExt;
 use http::Request;
+use model::TenantScope;
 use promql::EngineConfig;
 use serde_json::Value;
 
@@ -154,4 +156,36 @@ async fn memory_is_held_until_the_answer_is_written() {
     assert_eq!((status, body["errorType"].as_str()), (422, Some("execution")), "{body}");
     assert!(body["error"].as_str().expect("a text").contains("--query.max-memory-bytes"), "{body}");
     assert_eq!(queries.engine().memory().used(), 0);
+}
+
+#[tokio::test]
+async fn a_tenant_neither_sees_nor_cancels_the_queries_of_a_team_whose_series_it_reads() {
+    let (routes, _) = hanging(2, 0);
+    let tenant = |name: &str, readable: &[&str]| {
+        let values = readable.iter().map(|value| (*value).to_owned()).collect();
+        Caller::for_rule(name, TenantScope::from_values("job", values).expect("it has values"), None)
+    };
+    let ingress = tenant("ingress", &["ingress"]);
+    let shop = tenant("shop", &["shop", "ingress"]);
+    let post_as = |caller: &Caller, path: &str| {
+        let request = Request::post(format!("/api/v1/{path}")).extension(caller.clone());
+        ask(&routes, request.body(Body::empty()).expect("a sound request"))
+    };
+    let count_visible = async |path: &str| {
+        let mut counts = Vec::new();
+        for caller in [&shop, &ingress, &Caller::UNRESTRICTED] {
+            counts.push(post_as(caller, path).await.1["data"].as_array().expect("a list").len());
+        }
+        counts
+    };
+    let mut of_team = post_as(&ingress, "query?query=up").boxed_local();
+    assert!(futures::poll!(&mut of_team).is_pending());
+    let mut of_platform = post_as(&Caller::UNRESTRICTED, "query?query=up%2B1").boxed_local();
+    assert!(futures::poll!(&mut of_platform).is_pending());
+    assert_eq!(count_visible("status/active_queries").await, [0, 1, 2]);
+    for (caller, id, status) in [(&shop, 1, 404), (&ingress, 2, 404), (&ingress, 1, 200)] {
+        assert_eq!(post_as(caller, &format!("status/active_queries/{id}/cancel")).await.0, status);
+    }
+    drop((of_team, of_platform));
+    assert_eq!(count_visible("status/top_queries").await, [0, 1, 2]);
 }
