@@ -4,7 +4,9 @@
 //! 1. It waits, without a permit, until the running one has filled the result cache.
 //! 2. One of those that waited then runs, and asks what has changed. It began after the others arrived, so they take its answer.
 //!
-//! An instant query shares only with `max_age`. It then takes one of the recent `answers`, or that of a running query.
+//! An instant query shares only with `max_age`, and only if it is about the present. Its time is then rounded down to a multiple
+//! of `max_age`, and it takes one of the recent `answers` for that time, or that of a running query. The rounding needs no state,
+//! so queries that were sent with one time get one timestamp from every querier. Grafana joins the columns of a table by it.
 //!
 //! An error is never taken, and an incomplete answer only by those who arrived before its query began.
 //!
@@ -20,6 +22,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use model::TimestampMs;
 use promql::{Engine, QueryError, QueryOptions, QueryResult};
 use tokio::runtime::Handle;
 
@@ -30,8 +33,9 @@ use super::tracking::TrackedQuery;
 use super::{Queries, QueryContext};
 use crate::{ApiError, QueryReport, QueryRequest, ReadScope, Steps};
 
-/// An instant query is for the present if its time is this close to the querier's clock. Grafana sends that of the browser.
-const PRESENT_MS: u64 = 10_000;
+/// An instant query is about the present if its time is this close to the querier's clock. Grafana sends the browser's time, and
+/// may send the queries of one panel one after another, so they must all fall well within this.
+const PRESENT_MS: u64 = 60_000;
 
 type QueryOutcome = Result<(QueryResult, QueryReport), ApiError>;
 
@@ -46,8 +50,6 @@ pub(super) struct SharedCall {
     key: Arc<SharingKey>,
     steps: Steps,
     age_max: Duration,
-    /// How far its time is ahead of the querier's clock.
-    skew_ms: i64,
     /// How many flights had begun when it arrived.
     flights_before: u64,
     /// Set once it runs itself.
@@ -90,6 +92,17 @@ impl SharedQueries {
     }
 }
 
+/// Returns the times at which a query is evaluated if it shares its work; `None` if it must be evaluated by itself.
+fn shared_steps(asked: Steps, age_max: Duration, now_ms: TimestampMs) -> Option<Steps> {
+    if !asked.is_instant() {
+        return Some(asked);
+    }
+    let age_ms_max = i64::try_from(age_max.as_millis()).ok().filter(|age_ms| *age_ms > 0)?;
+    let time_ms = asked.start_ms;
+    let is_present = time_ms.ms_since(now_ms).unsigned_abs() <= PRESENT_MS;
+    is_present.then(|| Steps::instant(time_ms.saturating_sub(time_ms.0.rem_euclid(age_ms_max))))
+}
+
 impl Queries {
     /// Answers a query as [`Queries::run`] does, with the help of equal ones. `age_max` is zero unless the caller has set `max_age`.
     pub(crate) async fn run_shared(
@@ -99,11 +112,10 @@ impl Queries {
         options: QueryOptions,
         age_max: Duration,
     ) -> QueryOutcome {
-        let steps = request.steps;
-        let skew_ms = steps.start_ms.ms_since(self.now_ms());
-        let is_present = skew_ms.unsigned_abs() <= PRESENT_MS;
-        let may_share = !steps.is_instant() || (is_present && !age_max.is_zero());
-        let Some(key) = may_share.then(|| SharingKey::new(request, &scope, &options)).flatten() else {
+        let steps = shared_steps(request.steps, age_max, self.now_ms());
+        let key =
+            steps.and_then(|steps| SharingKey::new(QueryRequest { steps, ..request }, &scope, &options));
+        let (Some(steps), Some(key)) = (steps, key) else {
             return self.run(request, scope, options).await;
         };
         let flights_before = self.shared.flights.count_begun();
@@ -111,7 +123,6 @@ impl Queries {
             key: Arc::new(key),
             steps,
             age_max,
-            skew_ms,
             flights_before,
             own_flight: OnceLock::new(),
         });
@@ -155,7 +166,7 @@ impl Queries {
         let Ok(memory) = tracked.control.reserve(result.value.kept_bytes()) else {
             return Ok((result, report));
         };
-        let (result, answer) = SharedAnswer::copy_from(result, memory.bytes(), call.skew_ms).await?;
+        let (result, answer) = SharedAnswer::copy_from(result, memory.bytes()).await?;
         if is_kept {
             self.shared.recent.keep(&call.key, &answer);
         }
@@ -190,11 +201,6 @@ impl Queries {
 }
 
 impl SharedCall {
-    /// Returns whether an answer is recent enough. If its caller's clock differs from this one's, that adds to its age.
-    fn accepts(&self, age: Duration, skew_ms: i64) -> bool {
-        age + Duration::from_millis(self.skew_ms.abs_diff(skew_ms)) <= self.age_max
-    }
-
     fn request(&self) -> QueryRequest<'_> {
         QueryRequest { text: &self.key.text, steps: self.steps }
     }

@@ -112,7 +112,7 @@ fn uses_cache(params: &Params) -> bool {
     is_stored && parse_bool(params.get("nocache")) != Some(true)
 }
 
-/// Reads `max_age` (specific to Norn): how long ago an equal instant query may have got the answer. Zero without it.
+/// Reads `max_age` (specific to Norn): the multiple to which the time of an instant query about the present is rounded down. Zero without it.
 pub(super) fn age_max(params: &Params) -> Result<Duration, ApiError> {
     let nanos = u64::try_from(params.duration_ns("max_age")?.unwrap_or(0));
     nanos

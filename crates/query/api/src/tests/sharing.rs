@@ -128,15 +128,35 @@ async fn nobody_waits_for_a_graph_that_will_not_be_cached() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_max_age_an_answer_serves_that_long_with_its_own_time() {
+async fn with_max_age_the_present_is_rounded_down_and_its_answer_serves_that_long() {
     let querier = SlowQuerier::new();
     let ask_at = |time| querier.ask(&format!("{INSTANT}&time={time}"));
-    assert!(join_all([998, 999].map(ask_at)).await.into_iter().all(|sample| sample.unwrap()[0] == 998));
-    for time in [998, 1001] {
+    assert!(join_all([991, 999].map(ask_at)).await.into_iter().all(|sample| sample.unwrap()[0] == 990));
+    for selects in [1, 2] {
         sleep(Duration::from_secs(6)).await;
-        assert_eq!(ask_at(1001).await.unwrap()[0], time);
+        assert_eq!(ask_at(995).await.unwrap()[0], 990);
+        assert_eq!(querier.selects(), selects);
     }
-    assert_eq!(querier.selects(), 2);
+    assert_eq!(ask_at(1001).await.unwrap()[0], 1000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn queries_with_one_time_get_one_timestamp_whatever_each_querier_has_cached() {
+    let queriers = [SlowQuerier::new(), SlowQuerier::new()];
+    queriers[0].ask(&format!("{INSTANT}&time=998")).await.unwrap();
+    for (time, expected) in [(999, 990), (1003, 1000), (945, 940), (1055, 1050), (935, 935), (1065, 1065)] {
+        for querier in &queriers {
+            for column in [INSTANT.to_owned(), INSTANT.replace("count", "sum")] {
+                assert_eq!(querier.ask(&format!("{column}&time={time}")).await.unwrap()[0], expected);
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alert_of_grafana_keeps_its_exact_time() {
+    let request = Request::builder().header("FromAlert", "true");
+    assert_eq!(SlowQuerier::new().ask_as(request, &format!("{INSTANT}&time=999")).await.unwrap()[0], 999);
 }
 
 #[tokio::test(start_paused = true)]

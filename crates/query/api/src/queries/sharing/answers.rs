@@ -12,10 +12,10 @@ use super::SharedCall;
 use super::key::SharingKey;
 use crate::ApiError;
 
-/// The cache is as large as one in this many bytes of the result cache.
-const CACHE_SHARE: u64 = 4;
-/// One answer takes at most one in this many bytes of it.
-const ANSWER_SHARE: u64 = 4;
+/// The cache has a quarter of the result cache's size.
+const RESULT_CACHE_DIVISOR: u64 = 4;
+/// One answer takes at most a quarter of the cache.
+const ANSWER_DIVISOR: u64 = 4;
 /// About what an entry takes without its texts and its value.
 const ENTRY_BYTES: u64 = 1024;
 /// Larger values are copied off the async threads.
@@ -30,10 +30,9 @@ pub(super) struct SharedAnswer {
     infos: Vec<String>,
     pub(super) is_complete: bool,
     answered_at: Instant,
-    skew_ms: i64,
 }
 
-/// The last answer of each instant query with `max_age`. Evicts the least recently used first.
+/// The answers to instant queries with `max_age`, one for each query and rounded time. Evicts the least recently used first.
 #[derive(Debug)]
 pub(super) struct RecentAnswers {
     bytes_max: u64,
@@ -56,14 +55,12 @@ impl SharedAnswer {
     pub(super) async fn copy_from(
         result: QueryResult,
         value_bytes: u64,
-        skew_ms: i64,
     ) -> Result<(QueryResult, Arc<Self>), ApiError> {
         let (value, result) = run_copy(value_bytes, move || (result.value.clone(), result)).await?;
         let warnings = result.warnings.clone();
         let infos = result.infos.clone();
         let is_complete = !result.has_passing_notice();
-        let answer =
-            Self { value, value_bytes, warnings, infos, is_complete, answered_at: Instant::now(), skew_ms };
+        let answer = Self { value, value_bytes, warnings, infos, is_complete, answered_at: Instant::now() };
         Ok((result, Arc::new(answer)))
     }
 
@@ -83,24 +80,20 @@ impl SharedAnswer {
 impl RecentAnswers {
     /// Creates a cache that gives way when the engine's process is short of memory.
     pub(super) fn new(engine: &Engine) -> Arc<Self> {
-        let bytes_max = engine.config().result_cache_bytes_max / CACHE_SHARE;
+        let bytes_max = engine.config().result_cache_bytes_max / RESULT_CACHE_DIVISOR;
         let cache = Arc::new(Self { bytes_max, kept: Mutex::new(LruMap::new(bytes_max)) });
         engine.memory().add_cache(&cache);
         cache
     }
 
     pub(super) fn get(&self, call: &SharedCall) -> Option<Arc<SharedAnswer>> {
-        self.kept
-            .lock()
-            .get(&call.key)
-            .filter(|answer| call.accepts(answer.answered_at.elapsed(), answer.skew_ms))
-            .cloned()
+        self.kept.lock().get(&call.key).filter(|answer| answer.answered_at.elapsed() <= call.age_max).cloned()
     }
 
     pub(super) fn keep(&self, key: &Arc<SharingKey>, answer: &Arc<SharedAnswer>) {
         let notices: usize = answer.warnings.iter().chain(&answer.infos).map(String::len).sum();
         let bytes = ENTRY_BYTES + key.size_bytes() + answer.value_bytes + notices as u64;
-        if bytes <= self.bytes_max / ANSWER_SHARE {
+        if bytes <= self.bytes_max / ANSWER_DIVISOR {
             let evicted = self.kept.lock().insert(Arc::clone(key), Arc::clone(answer), bytes);
             drop(evicted);
         }

@@ -31,7 +31,6 @@ pub(super) struct Flight {
     /// How many flights began before it. It reads nothing before it has its number.
     number: u64,
     steps: Steps,
-    skew_ms: i64,
     control: QueryControl,
     /// Each waiter has a receiver.
     has_ended: watch::Sender<bool>,
@@ -99,7 +98,6 @@ impl Flights {
             Arc::new(Flight {
                 number: self.begun.fetch_add(1, Ordering::SeqCst),
                 steps: call.steps,
-                skew_ms: call.skew_ms,
                 control: control.clone(),
                 has_ended: watch::Sender::new(false),
                 answer: Mutex::default(),
@@ -114,11 +112,7 @@ impl Flights {
 
 impl Flight {
     fn answers(&self, call: &SharedCall) -> bool {
-        if call.steps.is_instant() {
-            call.accepts(Duration::ZERO, self.skew_ms)
-        } else {
-            self.steps == call.steps && self.began_after(call)
-        }
+        self.steps == call.steps && (call.steps.is_instant() || self.began_after(call))
     }
 
     fn began_after(&self, call: &SharedCall) -> bool {

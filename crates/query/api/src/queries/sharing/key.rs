@@ -1,9 +1,9 @@
-//! Says which queries are equal, apart from their times.
+//! Says which queries are equal. Graphs are equal whatever their range, since one can fill the result cache for another.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::TenantScope;
+use model::{TenantScope, TimestampMs};
 use promql::{CostLimits, QueryOptions, SourceResolution};
 
 use crate::{AsCluster, Completeness, QueryRequest, ReadScope};
@@ -13,6 +13,8 @@ use crate::{AsCluster, Completeness, QueryRequest, ReadScope};
 pub(super) struct SharingKey {
     pub(super) text: String,
     step_ms: i64,
+    /// The time of an instant query; `None` for a graph.
+    time_ms: Option<TimestampMs>,
     tenants: Vec<Arc<str>>,
     readable: TenantScope,
     range_ms_max: Option<u64>,
@@ -63,6 +65,7 @@ impl SharingKey {
         Some(Self {
             text: request.text.to_owned(),
             step_ms: request.steps.step_ms,
+            time_ms: request.steps.is_instant().then_some(request.steps.start_ms),
             tenants: caller.tenants().to_vec(),
             readable: caller.readable().clone(),
             range_ms_max: caller.range_limit().map(|(limit_ms, _)| limit_ms),
