@@ -1,4 +1,4 @@
-//! Many viewers: their large queries take turns, and an operator can see whose they are and block them.
+//! Many viewers: their large queries have a lane of their own, and an operator can see whose they are and block them.
 
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ pub(crate) async fn wait_for_status(api: &ApiClient, expected: u16) {
 }
 
 #[tokio::test]
-async fn only_large_queries_of_people_take_turns() {
+async fn only_large_queries_of_people_move_to_their_lane() {
     let dir = tempfile::tempdir().expect("a directory");
     let rules = "groups: [{name: all, interval: 1s, rules: [{record: total, expr: sum(pods)}]}]";
     std::fs::write(dir.path().join("rules.yml"), rules).expect("a file");

@@ -39,12 +39,12 @@ pub enum ApiError {
     },
     /// All permits to run are in use, and the queue is full.
     #[error(
-        "too many queries: --query.max-concurrency={concurrency_max} run and --query.max-queued={queued_max} wait for their \
+        "too many queries: {limit} run and --query.max-queued={queued_max} wait for their \
          turn: try again later"
     )]
     QueueFull {
-        /// How many queries run at once.
-        concurrency_max: usize,
+        /// The flag that limits how many queries run at once, with its value.
+        limit: String,
         /// How many may wait.
         queued_max: usize,
     },

@@ -44,7 +44,7 @@ pub struct AskedQuery {
     pub steps: Steps,
     /// Who sent it.
     pub origin: Arc<QueryOrigin>,
-    /// Whether it takes turns with other large queries. One on which an alert may depend does not.
+    /// Whether it moves to the lane of large queries if it is one. A query on which an alert may depend does not.
     pub may_queue: bool,
 }
 

@@ -165,7 +165,7 @@ pub(crate) struct QueryFlags {
     /// Maximum number of concurrent queries; rules, large queries, and queries that read blocks or remote clusters, are counted separately
     #[arg(long = "query.max-concurrency", value_name = "COUNT", default_value_t = 20)]
     pub(crate) concurrency_max: usize,
-    /// How many large queries of people run at once [default: the number of cores]
+    /// How many large queries of people run at once [default: the value of --query.max-concurrency]
     #[arg(long = "query.max-large-concurrency", value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) large_concurrency_max: Option<u64>,
     /// Maximum number of queued queries; each waits up to its timeout

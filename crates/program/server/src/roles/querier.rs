@@ -28,17 +28,14 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let remote_reads = Arc::<RemoteReads>::default();
     remote_reads.set(&settings.config.remote_read);
     builder.reloaded().remote_reads = Some(Arc::clone(&remote_reads));
-    let usual = QueryLimits::default();
     let config = QuerierConfig {
         engine: builder.engine.clone(),
         queries: QueryLimits {
             concurrency_max: query.concurrency_max,
-            large_concurrency_max: query
-                .large_concurrency_max
-                .map_or(usual.large_concurrency_max, |count| count as usize),
+            large_concurrency_max: query.large_concurrency_max.map(|count| count as usize),
             queued_max: query.queued_max,
             allows_partial: query.partial_response,
-            ..usual
+            ..QueryLimits::default()
         },
         series_max: query.series_max,
         staleness_max: query.staleness_max,

@@ -231,22 +231,25 @@ mod tests {
         assert!(reading(&gate, &["eu", "us"]).is_admitted());
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn large_queries_take_turns_and_leave_the_permits_of_small_ones_free() {
-        let limits = QueryLimits { concurrency_max: 2, large_concurrency_max: 1, ..QueryLimits::default() };
-        let gate = QueryGate::new(&limits, ReaderClass::Dashboard);
-        let [long, second, third] = [true, false, false].map(|has_turn| {
-            let context = admitted(&gate);
-            assert_eq!(context.admission().before_large_read().is_ok(), has_turn);
-            context
-        });
-        drop([admitted(&gate), admitted(&gate)]);
-        let began = Instant::now();
-        second.admit().await.expect("the first one's turn ends");
-        assert_eq!((began.elapsed().as_secs(), long.is_admitted()), (10, true));
-        assert!(third.admit().now_or_never().is_none());
-        drop(second);
-        third.admit().now_or_never().expect("the second has ended").expect("it is admitted");
+    fn large(gate: &Arc<QueryGate>) -> QueryContext {
+        let context = admitted(gate);
+        drop(context.admission().before_large_read());
+        context
+    }
+
+    #[tokio::test]
+    async fn large_queries_fill_their_own_lane_and_leave_the_permits_of_small_ones_free() {
+        for (large_concurrency_max, size) in [(None, 20), (Some(1), 1), (Some(30), 30)] {
+            let limits = QueryLimits { large_concurrency_max, ..QueryLimits::default() };
+            let gate = QueryGate::new(&limits, ReaderClass::Dashboard);
+            let mut running: Vec<_> = (0..size).map(|_| large(&gate)).collect();
+            assert!(running.iter().all(QueryContext::is_admitted));
+            let next = large(&gate);
+            assert!(next.admit().now_or_never().is_none());
+            drop([(); 20].map(|()| admitted(&gate)));
+            running.pop();
+            next.admit().now_or_never().expect("one has ended").expect("it is admitted");
+        }
     }
 
     #[tokio::test]

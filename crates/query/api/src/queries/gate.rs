@@ -4,8 +4,8 @@
 //! the queries that need exactly the same sources. If that lane is full, the attempt is discarded and the query queues there. So a
 //! source that hangs fills only lanes of queries that need it. The sources of a query only grow, so it cannot be moved for ever.
 //!
-//! A query that a leader finds large moves in the same way, to the lane of large queries with its sources. Only a few of those have
-//! their *turn* at once, so that some finish soon instead of all late.
+//! A query that a leader finds large moves in the same way, to the lane of large queries with its sources. So large
+//! queries never hold the permits of small ones.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -24,8 +24,6 @@ use crate::sources::QueryLimits;
 
 /// All remote lanes together run as many queries as this many full ones. Each query may hold data while it waits.
 const FULL_LANES_MAX: usize = 4;
-/// A large query that has run for this long lets the next one begin beside it, so that a few of minutes do not stop all others.
-const LARGE_TURN: Duration = Duration::from_secs(10);
 
 /// What a query may wait for, besides the cluster's ingesters.
 #[derive(Clone, Copy, Debug, Hash)]
@@ -61,38 +59,17 @@ impl GateLane {
 
 /// The right to run in a lane; free again when dropped.
 pub(super) struct LanePermit {
-    _lane: Arc<LaneSemaphores>,
+    /// Keeps the lane alive.
+    _lane: Arc<FairSemaphore>,
     _running: Permit,
-    _turn: Option<Arc<Mutex<Option<Permit>>>>,
     /// The share of the limit of all remote lanes; `None` in the local lane.
     remote: Option<Permit>,
-}
-
-impl LanePermit {
-    fn new(lane: Arc<LaneSemaphores>, running: Permit, turn: Option<Permit>, remote: Option<Permit>) -> Self {
-        let turn = turn.map(|turn| Arc::new(Mutex::new(Some(turn))));
-        if let Some(turn) = turn.as_ref().map(Arc::downgrade) {
-            tokio::spawn(async move {
-                tokio::time::sleep(LARGE_TURN).await;
-                if let Some(turn) = turn.upgrade() {
-                    *turn.lock() = None;
-                }
-            });
-        }
-        Self { _lane: lane, _running: running, _turn: turn, remote }
-    }
-}
-
-struct LaneSemaphores {
-    running: Arc<FairSemaphore>,
-    /// Only those with a permit to run wait here, and only in a lane of large queries.
-    turns: Arc<FairSemaphore>,
 }
 
 /// The permits for one kind of queries.
 pub(super) struct QueryGate {
     /// A lane exists while a query runs or waits in it.
-    lanes: Mutex<HashMap<GateLane, Weak<LaneSemaphores>>>,
+    lanes: Mutex<HashMap<GateLane, Weak<FairSemaphore>>>,
     /// Limits all remote lanes together, and each tenant over all of them.
     remote: Arc<FairSemaphore>,
     limits: QueryLimits,
@@ -106,16 +83,26 @@ impl QueryGate {
         Arc::new(Self { lanes: Mutex::default(), remote, limits: limits.clone(), reader })
     }
 
-    fn semaphores(&self, lane: &GateLane) -> Arc<LaneSemaphores> {
+    /// Returns the flag that limits how many queries run in a lane, and its value.
+    fn lane_size(&self, lane: &GateLane) -> (&'static str, usize) {
+        match self.limits.large_concurrency_max.filter(|_| lane.is_large) {
+            Some(size) => ("--query.max-large-concurrency", size),
+            None => ("--query.max-concurrency", self.limits.concurrency_max),
+        }
+    }
+
+    fn describe_limit(&self, lane: &GateLane) -> String {
+        let (flag, size) = self.lane_size(lane);
+        format!("{flag}={size}")
+    }
+
+    fn semaphore(&self, lane: &GateLane) -> Arc<FairSemaphore> {
         let mut lanes = self.lanes.lock();
         if let Some(semaphore) = lanes.get(lane).and_then(Weak::upgrade) {
             return semaphore;
         }
         lanes.retain(|_, semaphore| semaphore.strong_count() > 0);
-        let semaphore = Arc::new(LaneSemaphores {
-            running: FairSemaphore::new(self.limits.concurrency_max, self.limits.queued_max),
-            turns: FairSemaphore::new(self.limits.large_concurrency_max, usize::MAX),
-        });
+        let semaphore = FairSemaphore::new(self.lane_size(lane).1, self.limits.queued_max);
         lanes.insert(lane.clone(), Arc::downgrade(&semaphore));
         semaphore
     }
@@ -130,15 +117,13 @@ impl QueryGate {
     ) -> Result<LanePermit, ApiError> {
         let take = async {
             // The lane comes first, so that those who queue for a slow source use nothing of the shared limit.
-            let semaphores = self.semaphores(lane);
-            let running = semaphores.running.take(options).await?;
-            let admitted = QueueOptions { waiting_max: usize::MAX, ..options.clone() };
-            let turn = if lane.is_large { Some(semaphores.turns.take(&admitted).await?) } else { None };
+            let semaphore = self.semaphore(lane);
+            let running = semaphore.take(options).await?;
             let remote = if lane.sources.is_empty() { None } else { Some(self.remote.take(options).await?) };
-            Ok(LanePermit::new(semaphores, running, turn, remote))
+            Ok(LanePermit { _lane: semaphore, _running: running, remote })
         };
         match tokio::time::timeout_at(deadline, take).await {
-            Ok(taken) => taken.map_err(|cause| self.full(options, cause)),
+            Ok(taken) => taken.map_err(|cause| self.full(lane, options, cause)),
             Err(_) => Err(self.timed_out(lane, options, timeout)),
         }
     }
@@ -150,14 +135,13 @@ impl QueryGate {
         lane: &GateLane,
         options: &QueueOptions,
     ) -> Option<LanePermit> {
-        let semaphores = self.semaphores(lane);
-        let running = semaphores.running.try_take(options)?;
-        let turn = if lane.is_large { Some(semaphores.turns.try_take(options)?) } else { None };
+        let semaphore = self.semaphore(lane);
+        let running = semaphore.try_take(options)?;
         let mut remote = held.remote;
         if remote.is_none() && !lane.sources.is_empty() {
             remote = Some(self.remote.try_take(options)?);
         }
-        Some(LanePermit::new(semaphores, running, turn, remote))
+        Some(LanePermit { _lane: semaphore, _running: running, remote })
     }
 
     /// Returns the queue in which a caller waits.
@@ -172,9 +156,11 @@ impl QueryGate {
         }
     }
 
-    fn full(&self, options: &QueueOptions, cause: NoPermit) -> ApiError {
-        let QueryLimits { concurrency_max, queued_max, .. } = self.limits;
-        let Some(tenant) = &options.name else { return ApiError::QueueFull { concurrency_max, queued_max } };
+    fn full(&self, lane: &GateLane, options: &QueueOptions, cause: NoPermit) -> ApiError {
+        let queued_max = self.limits.queued_max;
+        let Some(tenant) = &options.name else {
+            return ApiError::QueueFull { limit: self.describe_limit(lane), queued_max };
+        };
         let reason = match cause {
             NoPermit::QueueFull => {
                 format!("{} wait, its limit queued_queries in norn.access_file", options.waiting_max)
@@ -189,11 +175,7 @@ impl QueryGate {
 
     fn timed_out(&self, lane: &GateLane, options: &QueueOptions, timeout: Duration) -> ApiError {
         let timeout = format_duration_ms(timeout.as_millis() as u64);
-        let limit = if lane.is_large {
-            format!("--query.max-large-concurrency={}", self.limits.large_concurrency_max)
-        } else {
-            format!("--query.max-concurrency={}", self.limits.concurrency_max)
-        };
+        let limit = self.describe_limit(lane);
         let Some(tenant) = &options.name else { return ApiError::QueueTimeout { timeout, limit } };
         let message = format!(
             "query timed out in query queue after {timeout}: tenant {tenant:?} runs at most {} at once, its limit running_queries \

@@ -100,8 +100,8 @@ pub trait ViewSource: Send + Sync {
 pub struct QueryLimits {
     /// How many queries run at once in each lane of a gate; more wait, up to their timeout.
     pub concurrency_max: usize,
-    /// How many of them may be large queries of people.
-    pub large_concurrency_max: usize,
+    /// How many run at once in a lane of large queries; `None` for as many as in the others.
+    pub large_concurrency_max: Option<usize>,
     /// How many queries may wait for a permit in each lane.
     pub queued_max: usize,
     /// Maximum number of steps of a range query.
@@ -115,7 +115,7 @@ impl Default for QueryLimits {
     fn default() -> Self {
         Self {
             concurrency_max: 20,
-            large_concurrency_max: storage::WorkPool::width(),
+            large_concurrency_max: None,
             queued_max: 512,
             points_max: 11_000,
             allows_partial: false,
