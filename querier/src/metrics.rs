@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use api::{QueryObserver, QueryReport};
+use api::{ApiError, QueryObserver, QueryReport};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -45,6 +45,8 @@ service::metrics! {
         failed: Counter = "norn_querier_queries_failed",
         /// Queries that were refused because they are blocked
         blocked: Counter = "norn_querier_queries_blocked",
+        /// Queries that were refused so that probes and pushes find a free connection
+        without_connection: Counter = "norn_querier_connection_refusals",
         /// Range queries that reused steps from the result cache
         cache_hits: Counter = "norn_query_result_cache_hits",
         /// Queries that got the answer of an equal query
@@ -200,5 +202,9 @@ impl QueryObserver for QuerierMetrics {
         if !report.succeeded {
             self.failed.inc();
         }
+    }
+
+    fn refused(&self, _: &ApiError) {
+        self.without_connection.inc();
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::{QueryObserver, QueryOrigin, QueryReport, RequestOrigin};
+use api::{ApiError, QueryObserver, QueryOrigin, QueryReport, RequestOrigin};
 use jiff::Timestamp;
 use model::TimestampMs;
 use parking_lot::Mutex;
@@ -161,8 +161,8 @@ pub(crate) struct NotedQueries {
     pub(crate) warnings: session::LossLog,
 }
 
-/// Blocked queries are logged at most this often: dashboards keep sending them.
-const BLOCKED_LOG_INTERVAL: std::time::Duration = std::time::Duration::from_secs(60);
+/// Refused queries are logged at most this often: dashboards keep sending them.
+const REFUSAL_LOG_INTERVAL: std::time::Duration = std::time::Duration::from_secs(60);
 
 impl QueryObserver for NotedQueries {
     fn started(&self) {
@@ -172,13 +172,20 @@ impl QueryObserver for NotedQueries {
     fn finished(&self, report: &QueryReport) {
         self.metrics.finished(report);
         self.log.note(report);
-        if report.is_blocked && self.warnings.try_log("query", "blocked", BLOCKED_LOG_INTERVAL) {
+        if report.is_blocked && self.warnings.try_log("query", "blocked", REFUSAL_LOG_INTERVAL) {
             tracing::warn!(
                 query = &*report.text,
                 caller = report.caller,
                 error = report.error,
                 "query refused; this is logged once a minute"
             );
+        }
+    }
+
+    fn refused(&self, reason: &ApiError) {
+        self.metrics.refused(reason);
+        if self.warnings.try_log("query", "connections", REFUSAL_LOG_INTERVAL) {
+            tracing::warn!(error = %reason, "query refused; this is logged once a minute");
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Many viewers: their large queries have a lane of their own, and an operator can see whose they are and block them.
 
+use futures::StreamExt as _;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use serde_json::{Value, json};
 
 use crate::clusters::{start_cluster, start_global_with};
@@ -66,6 +68,30 @@ async fn only_large_queries_of_people_move_to_their_lane() {
         costs[0]["origin"]["ruleGroup"].as_str().is_some_and(|group| group.ends_with("rules.yml;all")),
         "{costs}"
     );
+}
+
+#[tokio::test]
+async fn a_crowd_that_waits_leaves_connections_for_probes_and_pushes() {
+    let dir = tempfile::tempdir().expect("a directory");
+    // Nothing is accepted here, so each query waits for this server.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = silent.local_addr().expect("it is bound");
+    let config =
+        format!("remote_read: [{{url: 'http://{address}/read', read_recent: true, remote_timeout: 10m}}]");
+    std::fs::write(dir.path().join("norn.yml"), config).expect("a file");
+    let flags = ["--config.file=norn.yml", "--web.max-connections=16", "--query.timeout=10m"];
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
+    let api = norn.api();
+    let mut crowd: FuturesUnordered<_> =
+        (0..40).map(|_| api.ask("/api/v1/query", &[("query", "up")])).collect();
+    for _ in 12..40 {
+        let (status, text) = crowd.next().await.expect("a viewer").expect("an answer");
+        assert!(status == 503 && text.contains("they hold 12 of --web.max-connections=16"), "{text}");
+    }
+    let other = ApiClient::over(api.url(), reqwest::Client::new());
+    assert_eq!(other.get("/-/ready").await.expect("an answer").0, 200);
+    write_pods(&norn).await;
+    assert_eq!(other.own_metric("norn_querier_connection_refusals_total").await, 28);
 }
 
 #[tokio::test]

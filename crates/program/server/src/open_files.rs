@@ -21,3 +21,9 @@ pub fn raise_limit() -> std::io::Result<()> {
     }
     Ok(())
 }
+
+/// Returns how many files and connections the process may open.
+pub(crate) fn limit() -> usize {
+    let limit = getrlimit(Resource::Nofile).current;
+    limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
+}

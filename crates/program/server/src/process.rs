@@ -110,7 +110,7 @@ async fn serve(mut settings: ProcessSettings, manual: Manual) -> Result<(), Fata
     };
     let gate = context.gate("roles");
     let scheme = web_access.scheme();
-    let connections_max = settings.connections_max.map(|count| count as usize);
+    let connections_max = Some(settings.connections_max);
     let site = HttpSite { paths: settings.web.clone(), access: admission.http.clone(), connections_max };
     let guard = RouteGuard::new(&settings, admission, request_pool);
     let early = serve_early(&context, &http, &site, &guard)?;

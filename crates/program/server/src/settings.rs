@@ -71,6 +71,20 @@ impl ProcessMode {
         matches!(self, Self::Standalone | Self::Role(MemberRole::Querier))
     }
 
+    /// Returns the default of `--web.max-connections`.
+    ///
+    /// Each panel of each viewer holds a connection while it waits, so a querier needs more than the other roles. Its connections
+    /// must still leave most open files to the others, since a standalone process also writes logs and blocks.
+    fn default_connections_max(self) -> usize {
+        const QUERIER_CONNECTIONS_MAX: usize = 4096;
+        let usual = service::http::CONNECTIONS_MAX;
+        if self.has_querier() {
+            (crate::open_files::limit() / 4).clamp(usual, QUERIER_CONNECTIONS_MAX)
+        } else {
+            usual
+        }
+    }
+
     /// Returns the name for metrics and logs.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
@@ -106,7 +120,7 @@ pub(crate) struct ProcessSettings {
     /// A matcher of origins whose web pages may send requests; `None` for all.
     pub(crate) cors_origin: Option<Arc<Matcher>>,
     pub(crate) request_memory_bytes_max: u64,
-    pub(crate) connections_max: Option<u32>,
+    pub(crate) connections_max: usize,
     pub(crate) data_dir: PathBuf,
     pub(crate) retention: RetentionSettings,
     /// The flags that override the retention of the file; `None` if this process runs no compactor.
@@ -361,7 +375,10 @@ fn merge(
         scrapes_itself: scrape_file.is_none(),
         ignored_error: None,
         is_agent: false,
-        connections_max: process.web.connections_max,
+        connections_max: process
+            .web
+            .connections_max
+            .map_or_else(|| mode.default_connections_max(), |count| count as usize),
         cluster: cluster_settings(mode, &config, storage.block_duration),
         querier_mode: QuerierMode::Member,
         node,

@@ -48,6 +48,17 @@ pub enum ApiError {
         /// How many may wait.
         queued_max: usize,
     },
+    /// Queries hold so many connections that the rest must stay free.
+    #[error(
+        "too many queries: they hold {held} of --web.max-connections={connections_max}, and the rest is kept for probes and \
+         pushes: try again later"
+    )]
+    ConnectionsFull {
+        /// How many connections queries hold.
+        held: usize,
+        /// How many the listener has.
+        connections_max: usize,
+    },
     /// The query was refused a permit because of its tenant's other queries.
     #[error("{message}")]
     TenantLimit {
@@ -113,7 +124,10 @@ impl ApiError {
             Self::QueueTimeout { .. } | Self::TenantLimit { limit: TenantLimit::RunningQueries, .. } => {
                 ErrorKind::Timeout
             }
-            Self::QueueFull { .. } | Self::TenantLimit { .. } | Self::AdminDisabled => ErrorKind::Unavailable,
+            Self::QueueFull { .. }
+            | Self::ConnectionsFull { .. }
+            | Self::TenantLimit { .. }
+            | Self::AdminDisabled => ErrorKind::Unavailable,
             Self::NotFound(_) => ErrorKind::NotFound,
             Self::Internal(_) => ErrorKind::Internal,
         }

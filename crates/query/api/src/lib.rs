@@ -15,6 +15,7 @@ mod as_json;
 mod blocked_queries;
 mod changes;
 mod cluster;
+mod connections;
 mod costs;
 mod deletes;
 mod endpoint;

@@ -54,6 +54,10 @@ impl Params {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
+    pub(crate) fn is_from_alert(&self) -> bool {
+        is_from_alert(&self.headers)
+    }
+
     /// Returns the first value of a header that need not be ASCII; empty without one.
     pub(crate) fn header_bytes(&self, name: &str) -> &[u8] {
         self.headers.get(name).map_or(&[], http::HeaderValue::as_bytes)
@@ -141,6 +145,11 @@ pub(crate) fn selector(text: &str, options: ParserOptions) -> Result<Vec<Matcher
         "match[] must contain at least one non-empty matcher" => ParameterError::EmptySelector,
         _ => ParameterError::Selector(error),
     })
+}
+
+/// Returns whether a request says that it comes from one of Grafana's alert rules.
+pub(crate) fn is_from_alert(headers: &http::HeaderMap) -> bool {
+    headers.get("FromAlert").and_then(|value| parse_bool(value.to_str().ok()?)) == Some(true)
 }
 
 /// Parses a boolean in any form that Go accepts.

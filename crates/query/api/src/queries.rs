@@ -132,6 +132,10 @@ impl Queries {
         &self.ports.limits
     }
 
+    pub(crate) fn observer(&self) -> &dyn QueryObserver {
+        &*self.ports.observer
+    }
+
     /// Returns the options with which [`Queries::run`] would plan a query.
     pub(crate) fn planning_options(&self, scope: &ReadScope, options: QueryOptions) -> QueryOptions {
         let views = &self.ports.views;

@@ -164,7 +164,7 @@ fn options_and_stats(
 /// Grafana's alert rules send the header `FromAlert`, and the same parameters as its panels. They ignore warnings, so they get
 /// a complete response or an error.
 pub(crate) fn read_scope(params: &Params) -> ReadScope {
-    let is_from_alert = parse_bool(params.header("FromAlert")) == Some(true);
+    let is_from_alert = params.is_from_alert();
     let completeness = match parse_bool(params.get("partial_response")) {
         _ if is_from_alert => Completeness::Exact,
         Some(true) => Completeness::Partial,

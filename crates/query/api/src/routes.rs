@@ -8,6 +8,7 @@ use route_table::Parameter::{self, Count, Text, Texts, Time};
 use route_table::Reply::{self, List, ListOfTexts, Object};
 use route_table::{Endpoint, Route, RouteTable, get};
 
+use crate::connections::{QueryConnections, limit_connections};
 use crate::endpoint::{admin_route, post_route, route};
 use crate::external::cross_origin;
 use crate::query_api::QueryApi;
@@ -64,13 +65,17 @@ const SEARCHED: &[Parameter] = &[
 /// Returns the routes of Prometheus's query API, and Norn's additions to it.
 pub fn query_routes(api: QueryApi) -> RouteTable {
     let cors = from_fn_with_state(api.status.external.origins.clone(), cross_origin);
+    let limit = from_fn_with_state(QueryConnections::new(Arc::clone(&api.queries)), limit_connections);
     let api = Arc::new(api);
-    let groups =
-        [queries, series, targets_and_rules, statuses, cluster_statuses, administration, query_blocks];
     let alerts =
         Endpoint::new(Read, "/api/v1/alerts", "List alerts").serve(route(&api, rules::alerts, Object));
-    RouteTable::new(groups.iter().flat_map(|group| group(&api)))
+    let for_viewers = [queries, series, targets_and_rules];
+    // These have no limit, so that an operator can still find and stop the queries that hold all others.
+    let for_operators = [statuses, cluster_statuses, administration, query_blocks];
+    RouteTable::new(for_viewers.iter().flat_map(|group| group(&api)))
         .merge(mimir::without_uploads(alerts))
+        .wrap(|_, route| route.layer(limit.clone()))
+        .merge(RouteTable::new(for_operators.iter().flat_map(|group| group(&api))))
         .merge(mimir::ruler_routes())
         .wrap(|_, route| route.layer(cors.clone()))
 }

@@ -30,7 +30,7 @@ pub(crate) struct WebFlags {
     /// Memory for incoming requests, as 500MB or in bytes; one at a time may exceed it [default: 5 % of the memory this process may use]
     #[arg(long = "web.max-request-memory-bytes", value_name = "SIZE", value_parser = size_bytes)]
     request_memory_bytes_max: Option<u64>,
-    /// Maximum number of open HTTP connections; beyond it, the longest idle one is closed [default: 512]
+    /// Maximum number of open HTTP connections; beyond it, the longest idle one is closed [default: 4096 with a querier, otherwise 512]
     #[arg(long = "web.max-connections", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) connections_max: Option<u32>,
     #[command(flatten)]

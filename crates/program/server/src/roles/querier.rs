@@ -34,6 +34,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
             concurrency_max: query.concurrency_max,
             large_concurrency_max: query.large_concurrency_max.map(|count| count as usize),
             queued_max: query.queued_max,
+            connections_max: settings.connections_max,
             allows_partial: query.partial_response,
             ..QueryLimits::default()
         },

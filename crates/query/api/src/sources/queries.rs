@@ -104,6 +104,8 @@ pub struct QueryLimits {
     pub large_concurrency_max: Option<usize>,
     /// How many queries may wait for a permit in each lane.
     pub queued_max: usize,
+    /// How many connections the HTTP listener has. Queries may hold only a part of them.
+    pub connections_max: usize,
     /// Maximum number of steps of a range query.
     pub points_max: i64,
     /// Whether an HTTP request that does not set `partial_response` may get a partial result.
@@ -117,6 +119,7 @@ impl Default for QueryLimits {
             concurrency_max: 20,
             large_concurrency_max: None,
             queued_max: 512,
+            connections_max: usize::MAX,
             points_max: 11_000,
             allows_partial: false,
         }
@@ -199,4 +202,6 @@ pub trait QueryObserver: Send + Sync {
     fn started(&self);
     /// Called when a query ends.
     fn finished(&self, report: &QueryReport);
+    /// Called instead of both when a request is refused before it is read.
+    fn refused(&self, reason: &crate::ApiError);
 }

@@ -189,3 +189,32 @@ async fn a_tenant_neither_sees_nor_cancels_the_queries_of_a_team_whose_series_it
     drop((of_team, of_platform));
     assert_eq!(count_visible("status/top_queries").await, [0, 1, 2]);
 }
+
+#[tokio::test]
+async fn queries_are_refused_before_they_hold_all_connections() {
+    let mut memory = Memory::new();
+    memory.hangs = true;
+    let counts = Arc::<Counts>::default();
+    let limits = QueryLimits { connections_max: 8, ..QueryLimits::default() };
+    let (routes, _) = limited_routes(memory, Arc::clone(&counts), EngineConfig::default(), limits);
+    let ask_with = |request: http::request::Builder, query: &str| {
+        let request = request.uri(format!("/api/v1/query?query={query}")).body(Body::empty());
+        ask(&routes, request.expect("a sound request")).boxed_local()
+    };
+    let from_alert = || Request::builder().header("FromAlert", "true");
+    let mut open = Vec::from([(); 6].map(|()| ask_with(Request::builder(), "up")));
+    open.push(ask_with(from_alert(), "up"));
+    for (index, request) in open.iter_mut().enumerate() {
+        assert_eq!(get(&routes, "query?query=1").await.0, if index < 6 { 200 } else { 503 });
+        assert!(futures::poll!(request).is_pending());
+    }
+    let (status, body) = ask_with(from_alert(), "1").await;
+    let text = body["error"].as_str().expect("a text");
+    assert!(status == 503 && text.contains("they hold 7 of --web.max-connections=8"), "{text}");
+    assert_eq!(get(&routes, "labels").await.0, 503);
+    assert_eq!(counts.refused.load(Ordering::SeqCst), 3);
+    assert_eq!(get(&routes, "status/active_queries").await.0, 200);
+    assert_eq!(ask_with(Request::builder().version(http::Version::HTTP_2), "1").await.0, 200);
+    open.truncate(5);
+    assert_eq!(get(&routes, "query?query=1").await.0, 200);
+}

@@ -413,6 +413,8 @@ pub(crate) struct Counts {
     pub(crate) running: AtomicUsize,
     /// Queries that had a result.
     pub(crate) succeeded: AtomicUsize,
+    /// Requests that were refused before they were read.
+    pub(crate) refused: AtomicUsize,
 }
 
 impl QueryObserver for Counts {
@@ -423,6 +425,10 @@ impl QueryObserver for Counts {
     fn finished(&self, report: &QueryReport) {
         self.running.fetch_sub(1, Ordering::SeqCst);
         self.succeeded.fetch_add(usize::from(report.succeeded), Ordering::SeqCst);
+    }
+
+    fn refused(&self, _: &crate::ApiError) {
+        self.refused.fetch_add(1, Ordering::SeqCst);
     }
 }
 
