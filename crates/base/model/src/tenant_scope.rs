@@ -71,15 +71,6 @@ impl TenantScope {
         self.limited().is_none_or(|scope| scope.values.contains(value_of(scope.label()).unwrap_or_default()))
     }
 
-    /// Returns whether every series of another scope is in this one.
-    pub fn covers(&self, other: &Self) -> bool {
-        self.limited().is_none_or(|scope| {
-            other
-                .limited()
-                .is_some_and(|other| other.label() == scope.label() && other.values.is_subset(&scope.values))
-        })
-    }
-
     /// Adds the scope's matcher to a selector, unless that has it.
     pub fn restrict(&self, selector: &mut Vec<Matcher>) {
         let missing = self.limited().map(ScopeValues::matcher).filter(|matcher| !selector.contains(matcher));
@@ -113,11 +104,5 @@ mod tests {
             }
         }
         assert_eq!(TenantScope::from_values("team", BTreeSet::new()), None);
-    }
-
-    #[test]
-    fn only_everything_covers_everything() {
-        assert!(TenantScope::All.covers(&scope(&["a"])) && scope(&["a", "b"]).covers(&scope(&["a"])));
-        assert!(!scope(&["a"]).covers(&TenantScope::All) && !scope(&["a"]).covers(&scope(&["a", "b"])));
     }
 }
