@@ -26,17 +26,25 @@ pub struct SettingsRequest {
     pub forgets_former_labels: bool,
     /// `None` keeps the window in force, and `Some(None)` asks for the default.
     pub out_of_order_window_ms: Option<Option<i64>>,
+    /// Whether the file has only Prometheus's key for the window, with less than the default.
+    pub has_ignored_window: bool,
     /// Replicas per shard.
     pub replicas: u32,
 }
 
 impl SettingsRequest {
+    /// From this level on, no member takes Prometheus's key for a window below the default. It is the first level of release 0.8.0.
+    pub const IGNORED_WINDOW_LEVEL: ClusterLevel = ClusterLevel(9);
+
     /// Completes the request with the settings in force.
     fn complete(self, in_force: &ClusterSettings, level: ClusterLevel) -> WantedSettings {
+        // Older releases ask for that short window. While they may be members, asking for the default would be a disagreement.
+        let keeps_window = self.has_ignored_window && level < Self::IGNORED_WINDOW_LEVEL;
+        let window_ms = self.out_of_order_window_ms.filter(|_| !keeps_window);
         WantedSettings {
             external_labels: self.external_labels.unwrap_or_else(|| in_force.external_labels.clone()),
             forgets_former_labels: self.forgets_former_labels,
-            out_of_order_window_ms: self.out_of_order_window_ms.unwrap_or(in_force.given_window_ms()),
+            out_of_order_window_ms: window_ms.unwrap_or(in_force.given_window_ms()),
             replicas: (level >= ClusterLevel::CHANGEABLE_REPLICAS).then_some(self.replicas),
         }
     }

@@ -183,7 +183,9 @@ async fn anchor(address: &str, time_ms: i64) {
 async fn check_all(window: &str, cases: &[AppendCase]) {
     let dir = tempfile::tempdir().expect("a directory");
     let config = format!("storage: {{tsdb: {{out_of_order_time_window: {window}}}}}\n");
-    fs::write(dir.path().join("norn.yml"), &config).expect("a file");
+    // Prometheus's key would not make Norn's window shorter.
+    let own_config = format!("norn: {{storage: {{out_of_order_time_window: {window}}}}}\n");
+    fs::write(dir.path().join("norn.yml"), own_config).expect("a file");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=norn.yml"]).await;
     // So long before a window ends that no case reaches into the next one, which would have this one cut.
     let time_ms = (now_ms() + 2 * MINUTE_MS) / WINDOW_MS * WINDOW_MS - 2 * MINUTE_MS;

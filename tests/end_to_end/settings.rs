@@ -131,7 +131,7 @@ async fn settings_change_only_when_the_ingesters_agree() {
     let leader = cluster.control_leader("ingester-0").await;
     let others: Vec<String> =
         (0..3).map(|n| format!("ingester-{n}")).filter(|name| *name != leader).collect();
-    configure("global: {external_labels: {cluster: us}}\nstorage: {tsdb: {out_of_order_time_window: 1h}}")
+    configure("global: {external_labels: {cluster: us}}\nstorage: {tsdb: {out_of_order_time_window: 3d}}")
         .expect("a file");
     for name in ["querier", &leader, &others[0]] {
         cluster.signal(name, "HUP");
@@ -149,13 +149,13 @@ async fn settings_change_only_when_the_ingesters_agree() {
     let waiting =
         ["global.external_labels", "storage.tsdb.out_of_order_time_window"].map(|key| (key, "agreement"));
     let yaml = until_not_applied(&api, &waiting).await;
-    assert!(yaml.contains("cluster: eu") && !yaml.contains("1h"), "{yaml}");
+    assert!(yaml.contains("cluster: eu") && !yaml.contains("3d"), "{yaml}");
 
     // The next leader knows who has asked.
     cluster.kill(&leader).await;
     cluster.signal(&others[1], "HUP");
     let yaml = until_not_applied(&api, &[]).await;
-    assert!(yaml.contains("cluster: us") && yaml.contains("out_of_order_time_window: 1h"), "{yaml}");
+    assert!(yaml.contains("cluster: us") && yaml.contains("out_of_order_time_window: 3d"), "{yaml}");
 }
 
 #[tokio::test]
@@ -163,7 +163,7 @@ async fn a_process_without_a_configuration_asks_for_no_change() {
     let dir = tempfile::tempdir().expect("a directory");
     let configure = |text: &str| fs::write(dir.path().join("norn.yml"), text).expect("a file");
     let port = free_ports(1);
-    configure("{global: {external_labels: {cluster: eu}}, storage: {tsdb: {out_of_order_time_window: 1h}}}");
+    configure("{global: {external_labels: {cluster: eu}}, storage: {tsdb: {out_of_order_time_window: 3d}}}");
     let mut norn = NornProcess::standalone(dir.path(), port, &["--config.file=norn.yml"]).await;
     let api = norn.api();
     until_not_applied(&api, &[]).await;
@@ -171,11 +171,11 @@ async fn a_process_without_a_configuration_asks_for_no_change() {
     let mut norn = NornProcess::standalone(dir.path(), port, &[]).await;
     // A request to change them would be listed until it is in force.
     let yaml = until_not_applied(&api, &[]).await;
-    assert!(yaml.contains("cluster: eu") && yaml.contains("out_of_order_time_window: 1h"), "{yaml}");
+    assert!(yaml.contains("cluster: eu") && yaml.contains("out_of_order_time_window: 3d"), "{yaml}");
     until_found(&api, "up{cluster=\"eu\"}").await;
     norn.kill();
     configure("{}");
     let _norn = NornProcess::standalone(dir.path(), port, &["--config.file=norn.yml"]).await;
     let yaml = until_not_applied(&api, &[]).await;
-    assert!(!yaml.contains("cluster: eu") && !yaml.contains("out_of_order_time_window: 1h"), "{yaml}");
+    assert!(!yaml.contains("cluster: eu") && !yaml.contains("out_of_order_time_window: 3d"), "{yaml}");
 }

@@ -13,7 +13,7 @@ pub(crate) struct Site {
     pub(crate) norn: NornProcess,
     /// Where other queriers ask.
     pub(crate) address: String,
-    config: PathBuf,
+    pub(crate) config: PathBuf,
 }
 
 impl Site {

@@ -1,5 +1,6 @@
 //! Late samples together with reloads, cancelled deletes, global queriers and Thanos.
 
+use std::fs;
 use std::path::Path;
 
 use super::{ExpectedSamples, SERIES};
@@ -19,9 +20,15 @@ async fn published_site(dir: &Path, config: (&str, &str)) -> (Site, RemoteWriter
 #[tokio::test]
 async fn a_reloaded_window_reaches_all_shards() {
     let dir = tempfile::tempdir().expect("a directory");
-    let window = "storage: {tsdb: {out_of_order_time_window: 1h}}";
+    let window = "storage: {tsdb: {out_of_order_time_window: 10m}}";
     let (site, remote, mut expected) = published_site(dir.path(), ("", window)).await;
     let time_ms = expected.start_ms;
+    // Prometheus's key refuses nothing. Only Norn's own key makes the window shorter.
+    remote.write(&[series("lagging", &[], vec![(time_ms, 1.0)])]).await.expect("acknowledged");
+    let text = fs::read_to_string(&site.config).expect("a file");
+    let text = text.replace("norn: {", "norn: {storage: {out_of_order_time_window: 9h}, ");
+    fs::write(&site.config, text).expect("a file");
+    site.reload("window: 9h", "window: 1h").await;
     let all_are_refused = async || {
         for number in 0..SERIES {
             let response =

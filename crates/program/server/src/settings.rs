@@ -36,7 +36,7 @@ use crate::cli::{
 use crate::client::read_http_config;
 use crate::fatal::FatalError;
 use crate::features::FeatureFlags;
-pub(crate) use given::GivenSettings;
+pub(crate) use given::{GivenSettings, has_ignored_window, wanted_window_ms};
 pub(crate) use node::NodeSettings;
 pub(crate) use retention::RetentionSettings;
 pub(crate) use retention::selector_rules;
@@ -488,7 +488,7 @@ pub fn objstore(flag: Option<&Path>, norn: &NornConfig) -> Result<Option<ObjectS
 }
 
 fn out_of_order_window_ms(config: &Config, block_duration_ms: u64) -> u64 {
-    config.out_of_order_window_ms().unwrap_or(block_duration_ms / cluster::settings::OUT_OF_ORDER_PART as u64)
+    wanted_window_ms(config).unwrap_or(block_duration_ms / cluster::settings::OUT_OF_ORDER_PART as u64)
 }
 
 /// Returns the milliseconds of a flag.

@@ -6,11 +6,12 @@ use api::UnappliedSetting;
 use cluster::{ClusterLevel, ClusterSettings, ControlState, MemberRole, SeriesLimits};
 use config::{RedactedConfig, SETTING_EFFECTS, SettingEffect};
 use discovery::Config;
+use ingester::SettingsRequest;
 use model::labels::quote;
 use model::time::format_duration_ms;
 
 use crate::roles::ingester::series_limits;
-use crate::settings::{GivenSettings, ProcessMode};
+use crate::settings::{GivenSettings, ProcessMode, has_ignored_window, wanted_window_ms};
 
 /// The process must restart.
 const RESTART: &str = "restart";
@@ -26,6 +27,7 @@ const OTHER_FILE: &str = "other_file";
 pub(super) const REASONS: [&str; 5] = [RESTART, BOOTSTRAP, AGREEMENT, LEVEL, OTHER_FILE];
 
 const LABELS_KEY: &str = "global.external_labels";
+const PROMETHEUS_WINDOW_KEY: &str = "storage.tsdb.out_of_order_time_window";
 const REPLICAS_KEY: &str = "norn.cluster.replicas";
 
 /// What the files and flags of a process say.
@@ -111,8 +113,11 @@ impl LoadedSettings {
             let is_in_file = self.current.redacted_node.is_none() || !value.key.starts_with("norn.");
             is_in_file && (is_changeable || value.own.is_some())
         };
-        let values: Vec<_> =
+        let mut values: Vec<_> =
             self.differing(state).filter(is_displayed).map(|value| (value.key, value.in_force)).collect();
+        if let Some(settings) = state.settings.as_deref().filter(|_| has_ignored_window(&self.current)) {
+            values.push((PROMETHEUS_WINDOW_KEY, Some(format_duration_ms(settings.late_window_ms() as u64))));
+        }
         self.current.in_force_since(&self.started, &values)
     }
 
@@ -145,7 +150,11 @@ impl LoadedSettings {
             own: yaml_of_limits(&series_limits(self.current.norn.limits.as_ref())),
             in_force: yaml_of_limits(&state.series_limits),
         });
-        values.into_iter().chain(limits).filter(|value| value.own != value.in_force)
+        let keeps_window =
+            has_ignored_window(&self.current) && state.level < SettingsRequest::IGNORED_WINDOW_LEVEL;
+        let values =
+            values.into_iter().filter(move |value| !(keeps_window && value.key == PROMETHEUS_WINDOW_KEY));
+        values.chain(limits).filter(|value| value.own != value.in_force)
     }
 
     fn cluster_values(&self, settings: &ClusterSettings) -> Vec<ClusterValue> {
@@ -167,7 +176,7 @@ impl LoadedSettings {
         let norn = &config.norn;
         let window_key = match norn.storage.out_of_order_window_ms {
             Some(_) => "norn.storage.out_of_order_time_window",
-            None => "storage.tsdb.out_of_order_time_window",
+            None => PROMETHEUS_WINDOW_KEY,
         };
         let block_ms = self.block_duration_flag_ms.or(norn.storage.block_duration_ms);
         let duration = |ms: i64| format_duration_ms(ms as u64);
@@ -179,7 +188,7 @@ impl LoadedSettings {
             value(LABELS_KEY, yaml_of(&config.global.external_labels), yaml_of(external_labels)),
             value(
                 window_key,
-                config.out_of_order_window_ms().map(format_duration_ms),
+                wanted_window_ms(config).map(format_duration_ms),
                 settings.given_window_ms().map(duration),
             ),
             value("norn.cluster.forget_former_labels", forgets, has_forgotten),
@@ -314,7 +323,7 @@ mod tests {
                 SettingEffect::Bootstrap(_) => BOOTSTRAP,
                 _ => continue,
             };
-            let texts = ["2", "7s", "true", "{a: b}", "{label: a, series: 7}"].map(|value| {
+            let texts = ["2", "2d", "7s", "true", "{a: b}", "{label: a, series: 7}"].map(|value| {
                 key.rsplit('.').fold(value.to_owned(), |inner, name| format!("{{{name}: {inner}}}"))
             });
             let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
@@ -327,6 +336,24 @@ mod tests {
                 None,
                 "{key} is shown as in force"
             );
+        }
+    }
+
+    #[test]
+    fn a_short_window_of_prometheus_is_shown_as_the_one_in_force() {
+        let text =
+            "{global: {external_labels: {cluster: eu}}, storage: {tsdb: {out_of_order_time_window: 10m}}}";
+        let settings = reloaded(text, MemberRole::Ingester);
+        for (level, is_set, shown_ms, expected) in [
+            (9, false, 86_400_000, &[][..]),
+            (8, true, 1_800_000, &[]),
+            (9, true, 1_800_000, &[PROMETHEUS_WINDOW_KEY]),
+        ] {
+            let mut state = cluster(level);
+            Arc::make_mut(state.settings.as_mut().expect("settings")).out_of_order_is_set = is_set;
+            let keys: Vec<&str> = settings.unapplied(&state).iter().map(|setting| setting.key).collect();
+            assert_eq!(keys, expected, "level {level}");
+            assert_eq!(parse(&settings.in_force(&state).yaml).tsdb.out_of_order_window_ms, Some(shown_ms));
         }
     }
 

@@ -3,6 +3,7 @@
 //! A key that a Prometheus configuration lacks asks for the default. A process without such a configuration asks for no change,
 //! so that an ingester that is started by hand with its own file alone leaves the cluster as it is.
 
+use cluster::settings::LATE_WINDOW_MS;
 use discovery::Config;
 use ingester::SettingsRequest;
 
@@ -47,14 +48,27 @@ impl GivenSettings {
 
     /// Returns what an ingester with this configuration asks of the cluster.
     pub(crate) fn request(self, config: &Config) -> SettingsRequest {
-        let window_ms = config.out_of_order_window_ms().map(|ms| ms as i64);
+        let window_ms = wanted_window_ms(config).map(|ms| ms as i64);
         SettingsRequest {
             external_labels: self.has_labels.then(|| config.global.external_labels.clone()),
             forgets_former_labels: config.norn.cluster.forgets_former_labels,
             out_of_order_window_ms: self.has_window.then_some(window_ms),
+            has_ignored_window: has_ignored_window(config),
             replicas: config.norn.cluster.replicas.unwrap_or(cluster::settings::REPLICAS),
         }
     }
+}
+
+/// Returns whether only Prometheus's key sets the out-of-order window, and to less than the default. In Prometheus that key only
+/// widens what is accepted, so here it narrows nothing.
+pub(crate) fn has_ignored_window(config: &Config) -> bool {
+    config.norn.storage.out_of_order_window_ms.is_none()
+        && config.tsdb.out_of_order_window_ms.is_some_and(|window_ms| window_ms < LATE_WINDOW_MS as u64)
+}
+
+/// Returns the out-of-order window that a configuration asks for; `None` for the default.
+pub(crate) fn wanted_window_ms(config: &Config) -> Option<u64> {
+    config.out_of_order_window_ms().filter(|_| !has_ignored_window(config))
 }
 
 #[cfg(test)]
@@ -73,6 +87,8 @@ mod tests {
         for (loaded, label_count, window_ms) in [
             (&[node][..], None, None),
             (&[window], None, Some(Some(1000))),
+            (&["storage: {tsdb: {out_of_order_time_window: 10m}}"], Some(0), Some(None)),
+            (&["storage: {tsdb: {out_of_order_time_window: 2d}}"], Some(0), Some(Some(172_800_000))),
             (&[window, node], None, Some(None)),
             (&[labels], Some(1), Some(None)),
             (&[node, labels, node], Some(0), Some(None)),

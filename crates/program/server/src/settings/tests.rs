@@ -21,7 +21,7 @@ fn settings(arguments: &str, text: &str) -> Result<ProcessSettings, String> {
 
 #[test]
 fn flags_win_over_the_file_and_the_file_over_defaults() {
-    let text = "storage: {tsdb: {out_of_order_time_window: 1m}}\nnorn:\n  storage: {block_duration: 1h, retention_time: 3d}\n";
+    let text = "norn:\n  storage: {block_duration: 1h, retention_time: 3d, out_of_order_time_window: 1m}\n";
     let made =
         settings("norn standalone --config.file=FILE --storage.block-duration=10m", text).expect("valid");
     assert_eq!(made.cluster.block_duration_ms, 600_000);

@@ -144,7 +144,8 @@ fn compare_push_settings(configs: Sides<&Value>, report: &mut ComparisonReport) 
     }
     let key = "out_of_order_time_window";
     let windows_ms = configs.map(|config| {
-        let sections = [&config["storage"]["tsdb"], &config["norn"]["storage"]];
+        // Norn's own key wins. Under either, a Norn shows the window that is in force.
+        let sections = [&config["norn"]["storage"], &config["storage"]["tsdb"]];
         sections.into_iter().find_map(|section| parse_amount(&to_text(&section[key])?))
     });
     let (old_ms, new_ms) = (windows_ms.old.unwrap_or(0), windows_ms.new.unwrap_or(LATE_WINDOW_MS as u64));
