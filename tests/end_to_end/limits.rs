@@ -157,4 +157,6 @@ async fn features_are_off_until_they_are_named() {
     assert_eq!(features["promql"]["delayed_name_removal"], true);
     let log = norn.log_text();
     assert!(log.contains("Unknown option for --enable-feature") && log.contains("nonsense"), "{log}");
+    let is_advice = |line: &str| line.contains("level=WARN") && line.contains("scrape_native_histograms");
+    assert!(log.lines().any(is_advice), "{log}");
 }

@@ -34,28 +34,40 @@ const EFFECTIVE: [&str; 10] = [
     JOIN_PUSHES,
 ];
 
-/// Names that Prometheus knows or knew; Norn either always does what they ask for, or does not do it at all.
-const WITHOUT_EFFECT: [&str; 32] = [
-    "agent",
+const START_ADVICE: &str = "enable use-start-timestamps, and put PrometheusProto or OpenMetricsText2.0.0 first in scrape_protocols; _created lines are stored as series";
+
+/// Names whose effect a user would miss, with what to do instead.
+const MISSING: [(&str, &str); 8] = [
+    ("agent", "Norn also stores what it sends by remote_write: set a short retention"),
+    ("created-timestamp-zero-ingestion", START_ADVICE),
+    ("extra-scrape-metrics", "set extra_scrape_metrics: true in the configuration"),
+    ("native-histograms", "set scrape_native_histograms: true in the configuration"),
+    (
+        "otlp-native-delta-ingestion",
+        "deltas are added up: query them with rate and increase, not sum_over_time",
+    ),
+    ("st-storage", START_ADVICE),
+    ("st-synthesis", START_ADVICE),
+    ("type-and-unit-labels", "read type and unit from /api/v1/metadata"),
+];
+
+/// Names that Prometheus knows or knew; Norn always does what they ask for, or has no need of it.
+const WITHOUT_EFFECT: [&str; 24] = [
     "auto-gomaxprocs",
     "auto-gomemlimit",
     "concurrent-rule-eval",
-    "created-timestamp-zero-ingestion",
     "delayed-compaction",
     "exemplar-storage",
     "expand-external-labels",
-    "extra-scrape-metrics",
     "fast-startup",
     "histograms-st-encoding",
     "memory-snapshot-on-shutdown",
     "metadata-wal-records",
-    "native-histograms",
     "new-service-discovery-manager",
     "no-default-scrape-port",
     "old-ui",
     "openmetrics2",
     "otlp-deltatocumulative",
-    "otlp-native-delta-ingestion",
     "otlp-write-receiver",
     "promql-at-modifier",
     "promql-duration-expr",
@@ -63,9 +75,6 @@ const WITHOUT_EFFECT: [&str; 32] = [
     "promql-negative-offset",
     "remote-write-receiver",
     "search-api",
-    "st-storage",
-    "st-synthesis",
-    "type-and-unit-labels",
     "use-uncached-io",
     "xor2-encoding",
 ];
@@ -84,7 +93,9 @@ impl FeatureFlags {
     /// Logs the names that have no effect or are unknown.
     pub(crate) fn report(&self) {
         for option in self.0.iter().filter(|option| !EFFECTIVE.contains(&option.as_str())) {
-            if WITHOUT_EFFECT.contains(&option.as_str()) {
+            if let Some((_, instead)) = MISSING.iter().find(|(name, _)| name == option) {
+                warn!(option, instead, "Norn lacks the effect of this option for --enable-feature");
+            } else if WITHOUT_EFFECT.contains(&option.as_str()) {
                 info!(option, "This option for --enable-feature has no effect in Norn");
             } else {
                 warn!(option, "Unknown option for --enable-feature");
@@ -163,6 +174,7 @@ mod tests {
     fn names_stand_once() {
         assert!(WITHOUT_EFFECT.is_sorted_by(|a, b| a < b));
         assert!(EFFECTIVE.iter().all(|name| !WITHOUT_EFFECT.contains(name)));
+        assert!(MISSING.iter().all(|(name, _)| !EFFECTIVE.contains(name) && !WITHOUT_EFFECT.contains(name)));
     }
 
     #[test]
