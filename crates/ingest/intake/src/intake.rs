@@ -298,13 +298,19 @@ pub(crate) async fn decode_off_thread<T: Send + 'static>(
     })
 }
 
-/// Takes the histograms out of series, with labels of their own.
+/// Takes the histograms out of series, with labels of their own. Exemplars follow them unless floats remain, since a shard drops those
+/// of a series that it does not have yet.
 fn take_histograms(series: &mut Vec<SeriesWrite>) -> Vec<SeriesWrite> {
     let mut taken = Vec::new();
     for series in series.iter_mut().filter(|series| !series.histograms.is_empty()) {
         taken.push(SeriesWrite {
             histograms: std::mem::take(&mut series.histograms),
             starts: series.starts.clone(),
+            exemplars: if series.samples.is_empty() {
+                std::mem::take(&mut series.exemplars)
+            } else {
+                Vec::new()
+            },
             ..SeriesWrite::new(series.labels.clone())
         });
     }
@@ -367,5 +373,29 @@ impl StoredMetadata {
             known.clear();
         }
         known.extend(fingerprints);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Exemplar, FloatHistogram, LabelSet};
+
+    use super::*;
+
+    #[test]
+    fn the_exemplars_of_a_histogram_are_appended_with_it() {
+        let exemplar = Exemplar {
+            labels: LabelSet::from_pairs([("trace_id", "1")]),
+            value: 1.0,
+            time_ms: TimestampMs(1),
+        };
+        let sent = SeriesWrite {
+            histograms: vec![(TimestampMs(1), Arc::new(FloatHistogram::default()))],
+            exemplars: vec![exemplar],
+            ..SeriesWrite::new(LabelSet::from_pairs([("__name__", "wait")]))
+        };
+        let mut series = vec![sent.clone()];
+        assert_eq!(take_histograms(&mut series), [sent]);
+        assert!(series.is_empty());
     }
 }
