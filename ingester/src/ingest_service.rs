@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use batch::{AppendBatch, BatchError, BatchOutcome};
 use bytes::Bytes;
-use cluster::DeleteOrder;
+use cluster::{ClusterLevel, DeleteOrder};
 use control::{ControlFeed, consensus_status};
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
@@ -240,6 +240,7 @@ impl IngestService {
             .map_err(|error| AppendError::NoRoom(format!("shard {shard}: {error}")))?;
         // A batch that cannot be decoded must not reach the log, where it would stop every replica.
         let batch = decode_batch(&bytes)?;
+        self.check_delta_origins(&batch)?;
         // Other senders can keep late samples until there is room. A scraper has no queue on disk.
         if !request.is_scraped {
             self.late_budget.admit(&replica, &batch)?;
@@ -275,6 +276,19 @@ impl IngestService {
             return Err(AppendError::failed(ErrorKind::Conflict, text));
         }
         Ok(())
+    }
+
+    /// Checks that deltas have an origin exactly if this node's cluster level asks for one. A writer that has not heard of the raise
+    /// could otherwise repeat a delta without the origin with which it was counted, and it would count twice.
+    fn check_delta_origins(&self, batch: &AppendBatch) -> Result<(), AppendError> {
+        let Some(delta) = batch.wide().iter().find(|wide| wide.is_delta) else { return Ok(()) };
+        if delta.origin.is_some() == (self.feed.state().level >= ClusterLevel::DELTA_ORIGINS) {
+            return Ok(());
+        }
+        // The writer would only repeat the same bytes, so the sender must retry.
+        Err(AppendError::NoRoom(
+            "deltas wait until all ingesters know the new cluster level: retry later".to_owned(),
+        ))
     }
 
     /// Returns this node's replica of a shard if it leads, and otherwise the error that sends the writer elsewhere.

@@ -55,6 +55,8 @@ service::metrics! {
         batches: Counter = "batches",
         /// Staleness markers that shards led here did not store, because their series continue
         skipped_markers: Counter = "markers_skipped",
+        /// Deltas that shards led here took for retries, because they equal counted ones in all that their senders gave
+        repeated_deltas: Counter = "deltas_repeated",
         /// Log entries that replicas here skipped because norn.storage.skip_entries names them
         pub(crate) skipped_entries: Counter = "entries_skipped",
         /// Batches temporarily refused because their shard's late head was full
@@ -200,6 +202,7 @@ impl IngesterMetrics {
     pub(crate) fn count_stored(&self, outcome: &batch::BatchOutcome) {
         self.batches.inc();
         self.skipped_markers.inc_by(outcome.skipped_markers);
+        self.repeated_deltas.inc_by(outcome.repeated_deltas);
         self.heads.appended.inc_by(outcome.accepted);
         self.count_result("accepted", outcome.accepted);
         self.count_result("duplicate", outcome.duplicate);

@@ -280,7 +280,7 @@ impl<'a> BodyReader<'a> {
             }
         };
         let is_wide = start_ms != TimestampMs::ZERO || histogram.is_some();
-        let wide = is_wide.then(|| Box::new(WideValue { start_ms, histogram, is_delta: false }));
+        let wide = is_wide.then(|| Box::new(WideValue { start_ms, histogram, ..WideValue::default() }));
         self.collected.samples.push(HandleSample { series, time_ms, value, wide });
         Ok(())
     }

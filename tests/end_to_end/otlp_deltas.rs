@@ -1,10 +1,13 @@
 //! OpenTelemetry's deltas count once: through retries, other ingesters, a leader's death, cuts and a split.
 
 use std::fs;
+use std::ops::Range;
 
 use serde_json::{Value, json};
 
-use crate::harness::{ApiClient, LocalCluster, NO_SCRAPES, NornProcess, free_ports, now_ms, until};
+use crate::harness::{
+    ApiClient, LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, free_ports, now_ms, series, until,
+};
 
 /// Returns a request in which each of some pods has taken `count` orders of the size 3 between two times.
 fn orders(pods: usize, (start_ms, end_ms): (i64, i64), count: u64) -> Value {
@@ -37,7 +40,7 @@ fn orders(pods: usize, (start_ms, end_ms): (i64, i64), count: u64) -> Value {
 }
 
 /// Sends a request until it is answered, as an exporter does.
-async fn export(api: &ApiClient, request: &Value) {
+pub(crate) async fn export(api: &ApiClient, request: &Value) {
     let response =
         until("an answer that is final", async || match api.post_json("/v1/metrics", request).await? {
             (503, text) => Err(text),
@@ -94,6 +97,51 @@ async fn deltas_count_once_at_any_ingester_and_through_a_leaders_death() {
     }
     let count = before.iter().chain(&after).map(|number| *number as u64 + 1).sum();
     check(&cluster.api(), PODS, (first_ms, first_ms + 420_000), count).await;
+}
+
+/// Returns a request of one of some pods, which differ only in an attribute of the resource that is no label.
+pub(crate) fn from_pod(pod: usize, interval: (i64, i64)) -> Value {
+    let mut request = orders(1, interval, 1);
+    let attributes = json!([{"key": "k8s.pod.name", "value": {"stringValue": format!("shop-{pod}")}}]);
+    request["resourceMetrics"][0]["resource"] = json!({"attributes": attributes});
+    request
+}
+
+#[tokio::test]
+async fn equal_pods_and_their_queues_count_once_through_a_cut_and_a_restart() {
+    const PODS: usize = 3;
+    const MINUTE_MS: i64 = 60_000;
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("norn.yml"), NO_SCRAPES).expect("a file");
+    let port = free_ports(1);
+    let mut norn = NornProcess::standalone(dir.path(), port, &["--config.file=norn.yml"]).await;
+    let api = norn.api();
+    crate::backfill::await_level(&api).await;
+    let border_ms = (now_ms() - 60 * MINUTE_MS) / (120 * MINUTE_MS) * (120 * MINUTE_MS);
+    let send = async |minutes: Range<i64>| {
+        for end_ms in minutes.map(|minute| border_ms + minute * MINUTE_MS) {
+            for pod in 0..PODS {
+                export(&api, &from_pod(pod, (end_ms - MINUTE_MS, end_ms))).await;
+            }
+        }
+    };
+    send(-6..-3).await;
+    let later = series("later", &[], vec![(border_ms + 40 * MINUTE_MS, 1.0)]);
+    RemoteWriter::new(&norn.address).write(&[later]).await.expect("acknowledged");
+    until("a block of the window", async || {
+        let status = api.data("/api/v1/status/cluster", &[]).await?;
+        if status["shards"][0]["publishedUntil"].is_i64() { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
+    send(-4..0).await;
+    norn.kill();
+    let _norn = NornProcess::standalone(dir.path(), port, &["--config.file=norn.yml"]).await;
+    send(-6..3).await;
+    check(&api, 1, (border_ms - 7 * MINUTE_MS, border_ms + 2 * MINUTE_MS + 2), 9 * PODS as u64).await;
+    let (_, metrics) = api.get("/metrics").await.expect("an answer");
+    // Each request has six series.
+    let repeated = format!("norn_ingester_deltas_repeated_total {}\n", 6 * 6 * PODS);
+    assert!(metrics.contains(&repeated), "{metrics}");
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Compiles the .proto file, with what serde needs to read the same messages as JSON.
 
 /// Fields that JSON does not store as plain values: the end of each path, and its reader function in `src/json.rs`.
-const READERS: [(&str, &str); 23] = [
+const READERS: [(&str, &str); 24] = [
     ("value.int_value", "number"),
     ("value.double_value", "float"),
     ("value.bytes_value", "base64"),
@@ -11,6 +11,7 @@ const READERS: [(&str, &str); 23] = [
     ("start_time_unix_nano", "number"),
     ("count", "number"),
     ("zero_count", "number"),
+    ("zero_threshold", "float"),
     ("bucket_counts", "numbers"),
     ("explicit_bounds", "numbers"),
     ("ValueAtQuantile.quantile", "float"),

@@ -145,6 +145,10 @@ impl ShardMachine {
             let readable = self.level.check_reads(ClusterLevel::RESERVATIONS, "", "a reservation of series");
             readable.map_err(|error| ApplyError(error.to_string()))?;
         }
+        if batches.iter().flat_map(AppendBatch::wide).any(|wide| wide.origin.is_some()) {
+            let readable = self.level.check_reads(ClusterLevel::DELTA_ORIGINS, "", "a delta with an origin");
+            readable.map_err(|error| ApplyError(error.to_string()))?;
+        }
         let head = self.shared.head.load();
         let has_receivers = !self.shared.positions.borrow().0.is_empty();
         if has_receivers {

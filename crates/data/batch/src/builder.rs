@@ -6,8 +6,9 @@ use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, SeriesRef, Times
 
 use crate::reader::{
     RUN_DECLARED, RUN_REF, TIMES_EACH, TIMES_EQUAL, VERSION, VERSION_EXEMPLARS, VERSION_RESERVATION,
-    VERSION_WIDE, WIDE_DELTA, WIDE_HISTOGRAM, WIDE_START, metric_type_code,
+    VERSION_WIDE, WIDE_DELTA, WIDE_HISTOGRAM, WIDE_MOVABLE, WIDE_ORIGIN, WIDE_START, metric_type_code,
 };
+use crate::{DeltaOrigin, WideSample};
 
 /// The maximum size of the version, the counts and the lengths.
 const HEADER_BYTES_MAX: usize = 1 + 7 * 10;
@@ -101,19 +102,39 @@ impl BatchBuilder {
     /// # Panics
     /// When there is no sample, and when the histogram is not [`FloatHistogram::is_storable`].
     pub fn widen_last(&mut self, start_ms: TimestampMs, histogram: Option<&FloatHistogram>) {
-        self.widen(0, start_ms, histogram);
+        self.widen(0, start_ms, None, histogram);
     }
 
-    /// Like [`BatchBuilder::widen_last`], for a sample that is the change since `start_ms`. Needs cluster level 4.
+    /// Like [`BatchBuilder::widen_last`], for a sample that is the change since `start_ms`. Needs cluster level 4, and an origin
+    /// needs level 9.
     ///
     /// # Panics
     /// Like [`BatchBuilder::widen_last`].
-    pub fn widen_last_as_delta(&mut self, start_ms: TimestampMs, histogram: Option<&FloatHistogram>) {
-        self.widen(WIDE_DELTA, start_ms, histogram);
+    pub fn widen_last_as_delta(
+        &mut self,
+        start_ms: TimestampMs,
+        origin: Option<DeltaOrigin>,
+        histogram: Option<&FloatHistogram>,
+    ) {
+        self.widen(WIDE_DELTA, start_ms, origin, histogram);
     }
 
-    pub(crate) fn widen(&mut self, flags: u8, start_ms: TimestampMs, histogram: Option<&FloatHistogram>) {
+    /// Gives the last sample what a sample of another batch had.
+    pub(crate) fn widen_last_like(&mut self, wide: &WideSample) {
+        let flags = if wide.is_delta { WIDE_DELTA } else { 0 };
+        self.widen(flags, wide.start_ms, wide.origin, wide.histogram.as_deref());
+    }
+
+    fn widen(
+        &mut self,
+        flags: u8,
+        start_ms: TimestampMs,
+        origin: Option<DeltaOrigin>,
+        histogram: Option<&FloatHistogram>,
+    ) {
         let form = flags
+            | if origin.is_some() { WIDE_ORIGIN } else { 0 }
+            | if origin.is_some_and(|origin| origin.is_movable) { WIDE_MOVABLE } else { 0 }
             | if start_ms == TimestampMs::ZERO { 0 } else { WIDE_START }
             | if histogram.is_some() { WIDE_HISTOGRAM } else { 0 };
         if form == 0 {
@@ -126,6 +147,9 @@ impl BatchBuilder {
         if start_ms != TimestampMs::ZERO {
             push_signed(&mut self.wide, start_ms.wrapping_delta(self.last_start_ms));
             self.last_start_ms = start_ms;
+        }
+        if let Some(origin) = origin {
+            self.wide.extend_from_slice(&origin.hash.to_le_bytes());
         }
         if let Some(histogram) = histogram {
             histogram.write_to(&mut self.wide);

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use model::SeriesRef;
 
-use crate::reader::WIDE_DELTA;
 use crate::{AppendBatch, BatchBuilder, BatchOutcome, SeriesSlot};
 
 /// For each series that a batch declares, its ref if the shard has it already.
@@ -32,8 +31,7 @@ impl KnownRefs {
                 SeriesSlot::Declared(index) => builder.push_declared(index, sample.time_ms, sample.value),
             }
             if let Some(wide) = wide.next_if(|wide| wide.position == position) {
-                let flags = if wide.is_delta { WIDE_DELTA } else { 0 };
-                builder.widen(flags, wide.start_ms, wide.histogram.as_deref());
+                builder.widen_last_like(wide);
             }
         }
         batch.exemplars().iter().for_each(|of| builder.push_exemplar(&of.series, &of.exemplar));
@@ -70,7 +68,11 @@ mod tests {
                 }
             }
             if name == "b" {
-                builder.widen_last_as_delta(TimestampMs(3), None);
+                builder.widen_last_as_delta(
+                    TimestampMs(3),
+                    Some(crate::DeltaOrigin { hash: 7, is_movable: true }),
+                    None,
+                );
                 builder.push_ref(SeriesRef(1), TimestampMs(6), 7.0);
             }
         }

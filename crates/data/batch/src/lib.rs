@@ -32,7 +32,9 @@ pub use error::BatchError;
 pub use known::KnownRefs;
 pub use outcome::{BatchOutcome, ExistingSample, RefusalKind};
 pub use packed::{BaseSamples, PACKED_BYTES, pack, pack_all, pack_entry, unpack, unpack_all, unpack_entry};
-pub use reader::{AppendBatch, BATCH_BYTES_MAX, BatchExemplar, BatchSample, SeriesSlot, WideSample};
+pub use reader::{
+    AppendBatch, BATCH_BYTES_MAX, BatchExemplar, BatchSample, DeltaOrigin, SeriesSlot, WideSample,
+};
 pub use screened::ScreenedBatch;
 
 /// How often writers send metadata again that has not changed. Each repetition takes room in the log.

@@ -9,6 +9,8 @@ use crate::BatchError;
 const VERSION: u8 = 2;
 /// The version of an outcome with skipped markers, which only shards at cluster level 5 have.
 const VERSION_MARKERS: u8 = 3;
+/// The version of an outcome with repeated deltas, which only batches of cluster level 9 have.
+const VERSION_DELTAS: u8 = 4;
 
 /// Why a sample was refused permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -80,6 +82,8 @@ pub struct BatchOutcome {
     pub duplicate: u64,
     /// Staleness markers that were not stored because their series continues: success.
     pub skipped_markers: u64,
+    /// Those of the duplicates that are deltas with an origin.
+    pub repeated_deltas: u64,
     /// Refused as [`RefusalKind::Conflicting`].
     pub conflicting: u64,
     /// Refused as [`RefusalKind::OutOfOrder`] or [`RefusalKind::Deleted`].
@@ -144,9 +148,15 @@ impl BatchOutcome {
     /// Returns the bytes that [`BatchOutcome::decode`] reads; `docs/formats/batch.md`.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(32 + self.declared_refs.len() * 3 + self.unknown_samples.len() * 2);
-        out.push(if self.skipped_markers == 0 { VERSION } else { VERSION_MARKERS });
-        if self.skipped_markers > 0 {
+        if self.repeated_deltas > 0 {
+            out.push(VERSION_DELTAS);
             push_unsigned(&mut out, self.skipped_markers);
+            push_unsigned(&mut out, self.repeated_deltas);
+        } else if self.skipped_markers > 0 {
+            out.push(VERSION_MARKERS);
+            push_unsigned(&mut out, self.skipped_markers);
+        } else {
+            out.push(VERSION);
         }
         self.counts().iter().for_each(|count| push_unsigned(&mut out, *count));
         push_unsigned(&mut out, self.declared_refs.len() as u64);
@@ -186,9 +196,10 @@ impl BatchOutcome {
     /// [`BatchError`] with the location when the bytes are not an outcome.
     pub fn decode(bytes: &[u8]) -> Result<Self, BatchError> {
         let mut cursor = ByteCursor::new(bytes);
-        let skipped_markers = match cursor.byte()? {
-            VERSION => 0,
-            VERSION_MARKERS => cursor.unsigned()?,
+        let (skipped_markers, repeated_deltas) = match cursor.byte()? {
+            VERSION => (0, 0),
+            VERSION_MARKERS => (cursor.unsigned()?, 0),
+            VERSION_DELTAS => (cursor.unsigned()?, cursor.unsigned()?),
             version => return Err(BatchError::UnknownVersion { version }),
         };
         let mut counts = [0; 7];
@@ -218,6 +229,7 @@ impl BatchOutcome {
             accepted,
             duplicate,
             skipped_markers,
+            repeated_deltas,
             conflicting,
             out_of_order,
             too_old,

@@ -21,6 +21,8 @@ pub(crate) const VERSION_RESERVATION: u8 = 4;
 pub(crate) const WIDE_START: u8 = 1;
 pub(crate) const WIDE_HISTOGRAM: u8 = 2;
 pub(crate) const WIDE_DELTA: u8 = 4;
+pub(crate) const WIDE_ORIGIN: u8 = 8;
+pub(crate) const WIDE_MOVABLE: u8 = 16;
 pub(crate) const TIMES_EQUAL: u8 = 0;
 pub(crate) const TIMES_EACH: u8 = 1;
 pub(crate) const RUN_REF: u64 = 0;
@@ -81,6 +83,17 @@ pub struct WideSample {
     pub histogram: Option<Arc<FloatHistogram>>,
     /// Whether the value is the change since `start_ms`, to be added to the series' total.
     pub is_delta: bool,
+    /// Only a delta has one, and only from cluster level 9 on.
+    pub origin: Option<DeltaOrigin>,
+}
+
+/// What a writer knows of a delta beyond its series, interval and amount. A shard applies the rules of level 9 to a delta that has it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DeltaOrigin {
+    /// A hash of all else that the sender gave. A retry has the same one.
+    pub hash: u64,
+    /// Whether the delta may be added at a later time if its window is closed: the shard has had its total since, and still has it.
+    pub is_movable: bool,
 }
 
 /// An exemplar with the labels of its series.
@@ -275,7 +288,7 @@ fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSampl
         let position = position.ok_or_else(|| column.malformed("a histogram is past the last sample"))?;
         next = position + 1;
         let form = column.byte()?;
-        if form == 0 || form > WIDE_START | WIDE_HISTOGRAM | WIDE_DELTA {
+        if !is_known_form(form) {
             return Err(column.malformed("the form of a sample is unknown").into());
         }
         let mut start_ms = TimestampMs::ZERO;
@@ -283,6 +296,8 @@ fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSampl
             last_start_ms = last_start_ms.wrapping_add(column.signed()?);
             start_ms = last_start_ms;
         }
+        let hash = (form & WIDE_ORIGIN != 0).then(|| column.word()).transpose()?;
+        let origin = hash.map(|hash| DeltaOrigin { hash, is_movable: form & WIDE_MOVABLE != 0 });
         let histogram = if form & WIDE_HISTOGRAM == 0 {
             None
         } else {
@@ -293,9 +308,16 @@ fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSampl
             start_ms,
             histogram,
             is_delta: form & WIDE_DELTA != 0,
+            origin,
         });
     }
     Ok(wide)
+}
+
+/// Returns whether a builder writes this form. Only a delta has an origin, and only one with an origin is movable.
+fn is_known_form(form: u8) -> bool {
+    let kinds = [0, WIDE_DELTA, WIDE_DELTA | WIDE_ORIGIN, WIDE_DELTA | WIDE_ORIGIN | WIDE_MOVABLE];
+    form != 0 && kinds.contains(&(form & !(WIDE_START | WIDE_HISTOGRAM)))
 }
 
 fn read_rows(

@@ -7,7 +7,6 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use model::LabelSet;
 
-use crate::reader::WIDE_DELTA;
 use crate::{AppendBatch, BatchBuilder, BatchOutcome, RefusalKind, SeriesSlot, WideSample};
 
 /// What was taken out of a batch.
@@ -63,8 +62,7 @@ impl ScreenedBatch {
                 }
             }
             if let Some(wide) = wide {
-                let flags = if wide.is_delta { WIDE_DELTA } else { 0 };
-                builder.widen(flags, wide.start_ms, wide.histogram.as_deref());
+                builder.widen_last_like(wide);
             }
         }
         for of in batch.exemplars().iter().filter(|of| !refused_series.contains(&of.series)) {
@@ -125,7 +123,11 @@ mod tests {
         builder.push_ref(SeriesRef(1), TIME, 0.0);
         builder.widen_last(TimestampMs::ZERO, Some(&FloatHistogram::stale()));
         builder.push_ref(SeriesRef(2), TIME, 2.0);
-        builder.widen_last_as_delta(TimestampMs(3), None);
+        builder.widen_last_as_delta(
+            TimestampMs(3),
+            Some(crate::DeltaOrigin { hash: 7, is_movable: true }),
+            None,
+        );
         let batch = AppendBatch::decode(&builder.finish()).unwrap();
         let (bytes, screened) = ScreenedBatch::new(&batch, &[Some(RefusalKind::OverLimit), None], |wide| {
             wide.histogram.as_ref().map(|_| RefusalKind::HeadsFull)

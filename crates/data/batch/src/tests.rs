@@ -7,8 +7,8 @@ use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, MetricType, Seri
 use proptest::prelude::*;
 
 use crate::{
-    AppendBatch, BatchBuilder, BatchError, BatchExemplar, BatchOutcome, BatchSample, ExistingSample,
-    RefusalKind, SeriesSlot, WideSample,
+    AppendBatch, BatchBuilder, BatchError, BatchExemplar, BatchOutcome, BatchSample, DeltaOrigin,
+    ExistingSample, RefusalKind, SeriesSlot, WideSample,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -34,9 +34,7 @@ impl BatchContent {
                 SeriesSlot::Declared(index) => builder.push_declared(index, sample.time_ms, sample.value),
             }
             if let Some(wide) = wide.next_if(|wide| wide.position as usize == position) {
-                let widen =
-                    if wide.is_delta { BatchBuilder::widen_last_as_delta } else { BatchBuilder::widen_last };
-                widen(&mut builder, wide.start_ms, wide.histogram.as_deref());
+                builder.widen_last_like(wide);
             }
         }
         self.exemplars.iter().for_each(|of| builder.push_exemplar(&of.series, &of.exemplar));
@@ -74,11 +72,13 @@ fn histogram() -> impl Strategy<Value = FloatHistogram> {
 /// Extras of samples at some positions.
 fn wide(samples: usize) -> impl Strategy<Value = Vec<WideSample>> {
     let start = prop_oneof![Just(0), any::<i64>()];
-    let one = prop::option::weighted(0.3, (start, prop::option::of(histogram()), any::<bool>()));
+    let origin = any::<Option<(u64, bool)>>();
+    let one = prop::option::weighted(0.3, (start, prop::option::of(histogram()), any::<bool>(), origin));
     prop::collection::vec(one, samples).prop_map(|all| {
         let some = (0..).zip(all).filter_map(|(position, one)| Some((position, one?)));
-        let wide = some.map(|(position, (start_ms, histogram, is_delta))| WideSample {
+        let wide = some.map(|(position, (start_ms, histogram, is_delta, origin))| WideSample {
             is_delta,
+            origin: origin.filter(|_| is_delta).map(|(hash, is_movable)| DeltaOrigin { hash, is_movable }),
             position,
             start_ms: TimestampMs(start_ms),
             histogram: histogram.map(Arc::new),
@@ -154,6 +154,7 @@ fn outcome() -> impl Strategy<Value = BatchOutcome> {
             accepted: counts[0],
             duplicate: counts[1],
             skipped_markers: counts[1] % 3,
+            repeated_deltas: counts[1] % 2,
             conflicting: counts[2],
             out_of_order: counts[3],
             too_old: counts[4],
@@ -267,12 +268,19 @@ fn golden_bytes() {
         ..FloatHistogram::default()
     };
     later.wide = vec![
-        WideSample { position: 0, start_ms: TimestampMs(500), histogram: None, is_delta: false },
+        WideSample {
+            position: 0,
+            start_ms: TimestampMs(500),
+            histogram: None,
+            is_delta: false,
+            origin: None,
+        },
         WideSample {
             position: 2,
             start_ms: TimestampMs(600),
             histogram: Some(Arc::new(histogram)),
             is_delta: false,
+            origin: None,
         },
     ];
     assert_eq!(
@@ -282,6 +290,11 @@ fn golden_bytes() {
     let cumulative = hex(&later.encode());
     later.wide[0].is_delta = true;
     assert_eq!(hex(&later.encode()), cumulative.replace("0001e807", "0005e807"));
+    for (is_movable, entry) in [(false, "000de8070807060504030201"), (true, "001de8070807060504030201")] {
+        later.wide[0].origin = Some(DeltaOrigin { hash: 0x0102_0304_0506_0708, is_movable });
+        let longer = cumulative.replace("02010103020423", "0201010302042b");
+        assert_eq!(hex(&later.encode()), longer.replace("0001e807", entry));
+    }
     let exemplar = |labels: &[(&str, &str)], time_ms| BatchExemplar {
         series: LabelSet::from_pairs([("__name__", "up")]),
         exemplar: Exemplar { labels: LabelSet::from_pairs(labels.iter().copied()), value: 1.5, time_ms },
@@ -305,6 +318,8 @@ fn golden_bytes() {
     assert_eq!(outcome.first_refusal, Some((4, RefusalKind::TooOld)));
     assert_eq!(outcome.refused(), 2);
     assert_eq!(hex(&outcome.encode()), "020501000001010003010e00010202060c030400");
+    outcome.repeated_deltas = 1;
+    assert_eq!(hex(&outcome.encode()), "0400010501000001010003010e00010202060c030400");
 }
 
 #[test]

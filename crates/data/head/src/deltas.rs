@@ -1,17 +1,19 @@
 //! Adds deltas to their series, which is stored as a running total. The total's only state is the series' own samples.
 //!
-//! Invariants: a delta that was counted has a sample at its end, so one without is new; a total that starts, or
-//! continues after a pause, has a *baseline* sample before it, so that `increase` sees the first delta.
+//! Invariants: a counted delta that ends at or after the last cut has a sample at its end, so one without is new; a total that
+//! starts, or continues after a pause, has a *baseline* sample before it, so that `increase` sees the first delta.
+//!
+//! Only deltas with a [`DeltaOrigin`] follow the rules of cluster level 9, so older logs replay as they were applied.
 //!
 //! Reasons: `docs/design/ingestion.md#opentelemetry-deltas`.
 
 use std::sync::Arc;
 
-use batch::{ExistingSample, RefusalKind};
+use batch::{DeltaOrigin, ExistingSample, RefusalKind};
 use model::histogram::EXPONENTIAL_SCHEMA_MIN;
 use model::{FloatHistogram, SampleValue, Samples, SeriesRef, TimeRange, TimestampMs};
 
-use crate::recent_deltas::fingerprint;
+use crate::recent_deltas::{fingerprint, fingerprint_with_origin};
 use crate::series::ChunkCopies;
 use crate::state::{HeadState, SampleVerdict};
 
@@ -22,6 +24,8 @@ const INTERVAL_MS_MAX: i64 = 600_000;
 const ZERO_DELAY_MS_MAX: i64 = 100;
 /// Beyond this many exponential buckets, a total gets a coarser schema. OpenTelemetry's SDKs keep 160 on each side.
 const TOTAL_BUCKETS_MAX: usize = 320;
+/// A histogram's total may start again once in each such period, to regain the resolution of its deltas.
+const REFINEMENT_PERIOD_MS: i64 = 7_200_000;
 
 impl HeadState {
     /// Adds the change within an interval to a series. Returns `None` for an unknown ref.
@@ -30,6 +34,7 @@ impl HeadState {
         stamp_ms: TimestampMs,
         series: SeriesRef,
         interval: TimeRange,
+        origin: Option<DeltaOrigin>,
         delta: SampleValue,
     ) -> Option<SampleVerdict> {
         let series_hash = self.slots.by_ref(series)?.hash;
@@ -37,20 +42,42 @@ impl HeadState {
             return self.append_value(stamp_ms, series, interval.end, delta);
         }
         if !self.is_strict {
-            return self.count_delta(stamp_ms, series, interval, &delta);
+            return self.count_delta(stamp_ms, series, interval, origin, &delta);
         }
         if self.is_deleted(series, interval.end) {
             return Some(SampleVerdict::Refused(RefusalKind::Deleted));
         }
-        let fingerprint = fingerprint(series_hash, interval, &delta);
-        if self.recent_deltas.contains(fingerprint) {
-            return Some(SampleVerdict::Duplicate);
+        let without_origin = fingerprint(series_hash, interval, &delta);
+        // Also for a delta with an origin, which may be the retry of one from before the cluster's level was raised.
+        if self.recent_deltas.contains(without_origin) {
+            return Some(if origin.is_some() {
+                SampleVerdict::RepeatedDelta
+            } else {
+                SampleVerdict::Duplicate
+            });
         }
-        let verdict = self.count_delta(stamp_ms, series, interval, &delta)?;
+        let fingerprint =
+            origin.map_or(without_origin, |origin| fingerprint_with_origin(without_origin, origin.hash));
+        if origin.is_some() && self.recent_deltas.contains(fingerprint) {
+            return Some(SampleVerdict::RepeatedDelta);
+        }
+        let is_movable = origin.is_some_and(|origin| origin.is_movable);
+        let verdict = if is_movable && self.is_new_backlog(stamp_ms, interval.end) {
+            self.add_after_newest(stamp_ms, series, &delta)?
+        } else {
+            self.count_delta(stamp_ms, series, interval, origin, &delta)?
+        };
         if matches!(verdict, SampleVerdict::Accepted) {
             Arc::make_mut(&mut self.recent_deltas).insert(fingerprint, interval.end);
         }
         Some(verdict)
+    }
+
+    /// Returns whether a delta that is not remembered ends before the last cut, is not too old, and was certainly never counted.
+    fn is_new_backlog(&self, stamp_ms: TimestampMs, end_ms: TimestampMs) -> bool {
+        end_ms < self.sealed_until_ms
+            && self.is_in_late_window(stamp_ms, end_ms)
+            && !self.recent_deltas.may_have_forgotten(end_ms)
     }
 
     /// Adds a delta that is not known to be a retry.
@@ -59,6 +86,7 @@ impl HeadState {
         stamp_ms: TimestampMs,
         series: SeriesRef,
         interval: TimeRange,
+        origin: Option<DeltaOrigin>,
         delta: &SampleValue,
     ) -> Option<SampleVerdict> {
         let end_ms = interval.end;
@@ -73,7 +101,35 @@ impl HeadState {
             return Some(SampleVerdict::Refused(RefusalKind::TooOld));
         }
         let start_ms = interval.start.clamp(end_ms.saturating_sub(INTERVAL_MS_MAX), end_ms);
+        if origin.is_some()
+            && let Some((newest_ms, total)) = newest
+            && newest_ms < end_ms.align_down(REFINEMENT_PERIOD_MS)
+            && is_finer(delta, &total)
+        {
+            return self.start_total(stamp_ms, series, self.baseline_ms(start_ms, newest_ms), end_ms, delta);
+        }
         self.append_total(stamp_ms, series, TimeRange::new(start_ms, end_ms), delta)
+    }
+
+    /// Returns the time of a baseline. It is not the delta's start itself: that is the end of the previous delta, which may still come.
+    fn baseline_ms(&self, start_ms: TimestampMs, newest_ms: TimestampMs) -> TimestampMs {
+        start_ms.max(newest_ms).saturating_add(1).max(self.sealed_until_ms)
+    }
+
+    /// Appends a zero, and the delta as the new total. Without the zero, a total that starts above the old one would not show its reset.
+    fn start_total(
+        &mut self,
+        stamp_ms: TimestampMs,
+        series: SeriesRef,
+        baseline_ms: TimestampMs,
+        end_ms: TimestampMs,
+        delta: &SampleValue,
+    ) -> Option<SampleVerdict> {
+        let delay_ms_max = if self.is_strict { ZERO_DELAY_MS_MAX } else { 0 };
+        let delay_ms = (end_ms.ms_since(baseline_ms) / 4).clamp(0, delay_ms_max);
+        let zero_ms = baseline_ms.saturating_add(delay_ms).min(end_ms);
+        self.append_value(stamp_ms, series, zero_ms, zero_like(delta))?;
+        self.append_value(stamp_ms, series, end_ms.max(zero_ms.saturating_add(1)), delta.clone())
     }
 
     /// Appends the total with a delta that ends after the newest sample, and a baseline if one is needed.
@@ -88,16 +144,10 @@ impl HeadState {
         let newest_ms = newest.as_ref().map_or(TimestampMs::MIN, |(newest_ms, _)| *newest_ms);
         // A total that was deleted starts again: readers would see neither its baseline nor where its amount comes from.
         let newest = newest.filter(|_| !(self.is_strict && self.is_deleted(series, newest_ms)));
-        // Not at the start itself: that is the end of the previous delta, which may still come.
-        let baseline_ms = start_ms.max(newest_ms).saturating_add(1).max(self.sealed_until_ms);
+        let baseline_ms = self.baseline_ms(start_ms, newest_ms);
         let Some((total, before)) = newest.and_then(|(_, before)| Some((sum(&before, delta)?, before)))
         else {
-            // Without the zero, a total that starts again above the old one would not show its reset.
-            let delay_ms_max = if self.is_strict { ZERO_DELAY_MS_MAX } else { 0 };
-            let delay_ms = (end_ms.ms_since(baseline_ms) / 4).clamp(0, delay_ms_max);
-            let zero_ms = baseline_ms.saturating_add(delay_ms).min(end_ms);
-            self.append_value(stamp_ms, series, zero_ms, zero_like(delta))?;
-            return self.append_value(stamp_ms, series, end_ms.max(zero_ms.saturating_add(1)), delta.clone());
+            return self.start_total(stamp_ms, series, baseline_ms, end_ms, delta);
         };
         // A baseline before each delta would halve the mean distance of samples, by which `rate` extrapolates.
         let was_idle = start_ms.ms_since(newest_ms) > end_ms.ms_since(start_ms) / 2;
@@ -130,7 +180,7 @@ impl HeadState {
                 return Some(conflict_with(&earlier.value(at)));
             }
         }
-        // Whether a delta from before the cut was counted is known only to blocks.
+        // No sample can mark its end any more, and only blocks know whether there is one.
         if end_ms < self.sealed_until_ms {
             return Some(SampleVerdict::Refused(RefusalKind::TooOld));
         }
@@ -149,8 +199,20 @@ impl HeadState {
                 refused => return Some(refused),
             }
         }
-        let (newest_ms, _) = self.newest_sample(series)??;
-        self.append_total(stamp_ms, series, TimeRange::new(newest_ms, newest_ms.saturating_add(1)), delta)
+        self.add_after_newest(stamp_ms, series, delta)
+    }
+
+    /// Adds a delta 1 ms after the series' newest sample, or after the last cut if that is later. The baseline is then at the cut.
+    fn add_after_newest(
+        &mut self,
+        stamp_ms: TimestampMs,
+        series: SeriesRef,
+        delta: &SampleValue,
+    ) -> Option<SampleVerdict> {
+        let newest_ms = self.slots.by_ref(series)?.newest_ms().unwrap_or(TimestampMs::MIN);
+        let start_ms = newest_ms.max(self.sealed_until_ms.saturating_sub(1));
+        let end_ms = newest_ms.max(self.sealed_until_ms).saturating_add(1);
+        self.append_total(stamp_ms, series, TimeRange::new(start_ms, end_ms), delta)
     }
 
     /// Returns the newest sample of a series, if it has one; the outer `None` is for an unknown ref.
@@ -213,6 +275,12 @@ fn sum(total: &SampleValue, delta: &SampleValue) -> Option<SampleValue> {
         }
         _ => None,
     }
+}
+
+/// Returns whether a delta has buckets, and they are narrower than those of a total.
+fn is_finer(delta: &SampleValue, total: &SampleValue) -> bool {
+    let (SampleValue::Histogram(delta), SampleValue::Histogram(total)) = (delta, total) else { return false };
+    delta.buckets_len() > 0 && delta.schema > total.schema
 }
 
 fn zero_like(delta: &SampleValue) -> SampleValue {

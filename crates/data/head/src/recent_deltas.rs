@@ -33,6 +33,11 @@ pub(crate) fn fingerprint(series_hash: u64, interval: TimeRange, delta: &SampleV
     xxh3_64(words.map(u64::to_le_bytes).as_flattened())
 }
 
+/// Returns the fingerprint of a delta with an origin, from the one that it would have without.
+pub(crate) fn fingerprint_with_origin(fingerprint: u64, origin_hash: u64) -> u64 {
+    xxh3_64([fingerprint, origin_hash].map(u64::to_le_bytes).as_flattened())
+}
+
 impl RecentDeltas {
     /// Creates an empty memory for a head that may have counted deltas up to a time.
     pub(crate) fn new(forgotten_until_ms: TimestampMs) -> Self {

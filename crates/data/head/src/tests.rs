@@ -3,6 +3,7 @@
 mod bases;
 mod cardinality;
 mod concurrent;
+mod delta_origins;
 mod deltas;
 mod files;
 mod freezes;

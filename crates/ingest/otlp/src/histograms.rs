@@ -12,7 +12,7 @@ use model::histogram::{
 use crate::error::PointError;
 use crate::wire::{Buckets, ExponentialHistogramDataPoint, HistogramDataPoint};
 
-/// The zero bucket's width, which the protocol leaves open.
+/// The zero bucket's width, where a point names none.
 const ZERO_THRESHOLD: f64 = 1e-128;
 /// Up to this many empty buckets are stored as zeros; more start a new span.
 const EMPTY_MAX: i64 = 2;
@@ -32,12 +32,13 @@ pub(crate) fn exponential(point: &ExponentialHistogramDataPoint) -> Result<Float
         return Err(PointError::Scale { scale });
     }
     let merged = u32::try_from(point.scale - EXPONENTIAL_SCHEMA_MAX).unwrap_or(0);
+    let zero_threshold = Some(point.zero_threshold).filter(|given| given.is_finite() && *given > 0.0);
     let sent = SentHistogram {
         count: point.count,
         zero_count: point.zero_count,
         sum: point.sum.unwrap_or(0.0),
         schema: point.scale.min(EXPONENTIAL_SCHEMA_MAX),
-        zero_threshold: ZERO_THRESHOLD,
+        zero_threshold: zero_threshold.unwrap_or(ZERO_THRESHOLD),
         positive: exponential_side(point.positive.as_ref(), merged)?,
         negative: exponential_side(point.negative.as_ref(), merged)?,
         ..SentHistogram::default()
@@ -121,6 +122,16 @@ mod tests {
             sum: Some(1.5),
             positive: Some(Buckets { offset, bucket_counts: counts.to_vec() }),
             ..ExponentialHistogramDataPoint::default()
+        }
+    }
+
+    #[test]
+    fn the_zero_bucket_has_the_width_that_was_sent() {
+        for (zero_threshold, expected) in
+            [(0.02, 0.02), (0.0, ZERO_THRESHOLD), (-1.0, ZERO_THRESHOLD), (f64::NAN, ZERO_THRESHOLD)]
+        {
+            let sent = ExponentialHistogramDataPoint { zero_threshold, ..point(0, 0, &[1]) };
+            assert_eq!(exponential(&sent).expect("valid").zero_threshold, expected);
         }
     }
 

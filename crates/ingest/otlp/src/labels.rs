@@ -48,20 +48,10 @@ impl ScopeLabels {
     /// # Errors
     /// The reason why a promoted attribute cannot become a label.
     pub(crate) fn from_resource(attributes: &[KeyValue], rules: &OtlpConfig) -> Result<Self, NameError> {
-        let mut origin = Self::default();
+        let mut origin = Self { identity: identity_labels(attributes), ..Self::default() };
         for attribute in attributes.iter().filter(|attribute| rules.promoted.holds(&attribute.key)) {
             let value = text(attribute.value.as_ref()).into_owned();
             origin.promoted.insert(label_name(&attribute.key, rules)?.into_owned(), value);
-        }
-        if let Some(service) = find(attributes, SERVICE_NAME) {
-            let job = match find(attributes, SERVICE_NAMESPACE) {
-                Some(namespace) => format!("{namespace}/{service}"),
-                None => service.into_owned(),
-            };
-            origin.identity.insert("job".to_owned(), job);
-        }
-        if let Some(instance) = find(attributes, SERVICE_INSTANCE) {
-            origin.identity.insert("instance".to_owned(), instance.into_owned());
         }
         Ok(origin)
     }
@@ -148,6 +138,22 @@ impl PointLabels<'_> {
         all.retain(|(_, value)| !value.is_empty());
         LabelSet::from_sorted(all).expect("sorted, unique, and without empty texts")
     }
+}
+
+/// Returns `job` and `instance`, as far as the attributes of a resource define them.
+pub(crate) fn identity_labels(attributes: &[KeyValue]) -> LabelPairs {
+    let mut identity = LabelPairs::new();
+    if let Some(service) = find(attributes, SERVICE_NAME) {
+        let job = match find(attributes, SERVICE_NAMESPACE) {
+            Some(namespace) => format!("{namespace}/{service}"),
+            None => service.into_owned(),
+        };
+        identity.insert("job".to_owned(), job);
+    }
+    if let Some(instance) = find(attributes, SERVICE_INSTANCE) {
+        identity.insert("instance".to_owned(), instance.into_owned());
+    }
+    identity
 }
 
 /// Converts attributes to labels.

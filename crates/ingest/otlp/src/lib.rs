@@ -2,7 +2,7 @@
 //!
 //! 1. [`wire`] has the messages and a gRPC client; the same messages are read from JSON (`json`).
 //! 2. [`translate()`] turns a request into a write: names and units (`names`), attributes as labels (`labels`),
-//!    points as samples (`points`, `histograms`), and one `target_info` series per resource.
+//!    points as samples (`points`, `histograms`), the origins of deltas (`origin`), and one `target_info` series per resource.
 //!
 //! Names, labels and refusals match Prometheus's receiver, so that the same sender makes the same series at
 //! both. Not here: sockets, compression, and adding up deltas, which shards do.
@@ -15,6 +15,7 @@ mod histograms;
 mod json;
 mod labels;
 mod names;
+mod origin;
 mod points;
 mod translate;
 mod weight;

@@ -10,6 +10,7 @@ use storage::SeriesWrite;
 use crate::error::PointError;
 use crate::histograms;
 use crate::labels::PointLabels;
+use crate::origin::OriginHash;
 use crate::translate::SeriesCollector;
 use crate::wire::{
     Exemplar as SentExemplar, ExponentialHistogramDataPoint, HistogramDataPoint, NumberDataPoint,
@@ -85,6 +86,8 @@ impl PointTimes {
 pub(crate) trait DataPoint {
     fn when(&self) -> PointTimes;
     fn attributes(&self) -> &[wire::KeyValue];
+    /// Adds its attributes and exact times to the origin of its metric.
+    fn origin(&self, metric: OriginHash) -> OriginHash;
     /// Adds its samples; `labels` have no name yet.
     ///
     /// # Errors
@@ -110,6 +113,13 @@ macro_rules! common {
 
         fn attributes(&self) -> &[wire::KeyValue] {
             &self.attributes
+        }
+
+        fn origin(&self, metric: OriginHash) -> OriginHash {
+            metric
+                .with_attributes(&self.attributes)
+                .with_number(self.start_time_unix_nano)
+                .with_number(self.time_unix_nano)
         }
     };
 }

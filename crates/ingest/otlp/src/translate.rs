@@ -11,11 +11,15 @@ use model::{FloatHistogram, LabelSet, MetricMetadata, MetricType, TimestampMs};
 use storage::{GrowingReservation, RequestMemory, RequestMemoryError, SeriesWrite, WriteRequest};
 
 use crate::error::PointError;
-use crate::labels::{PointLabels, ScopeLabels};
+use crate::labels::{PointLabels, ScopeLabels, identity_labels};
 use crate::names::{NameKind, metric_name, unit_name};
+use crate::origin::OriginHash;
 use crate::points::{DataPoint, PointTemporality};
 use crate::wire::metric::Data;
-use crate::wire::{AggregationTemporality, ExportMetricsServiceRequest, KeyValue, Metric, ResourceMetrics};
+use crate::wire::{
+    AggregationTemporality, ExportMetricsServiceRequest, InstrumentationScope, KeyValue, Metric,
+    ResourceMetrics, ScopeMetrics,
+};
 
 /// The interval between samples of `target_info`: half of the queries' lookback.
 const TARGET_INFO_STEP_MS: i64 = 150_000;
@@ -37,6 +41,8 @@ const BUILT_BYTES_MAX: u64 = 4 << 30;
 const SERIES_BYTES: usize = size_of::<SeriesWrite>() + 128;
 /// The memory of a sample with its start.
 const POINT_BYTES: usize = 32;
+/// The memory of a delta's origin.
+const ORIGIN_BYTES: usize = 16;
 
 /// A translated request.
 #[derive(Debug, Default, PartialEq)]
@@ -45,7 +51,7 @@ pub struct TranslatedRequest {
     pub request: WriteRequest,
     /// How many points are left out.
     pub rejected: u64,
-    /// Why the first of them was left out.
+    /// Why the first of them was left out, with its metric, job and instance.
     pub reason: Option<String>,
 }
 
@@ -68,6 +74,7 @@ pub fn translate(
         in_time_order(&mut series.samples, |(time_ms, _)| *time_ms);
         in_time_order(&mut series.histograms, |(time_ms, _)| *time_ms);
         in_time_order(&mut series.starts, |(time_ms, _)| *time_ms);
+        in_time_order(&mut series.origins, |(time_ms, _)| *time_ms);
         in_time_order(&mut series.exemplars, |exemplar| exemplar.time_ms);
     }
     Ok(translation)
@@ -91,6 +98,8 @@ pub(crate) struct SeriesCollector<'a> {
     pub(crate) rules: &'a OtlpConfig,
     /// That of the current metric.
     pub(crate) temporality: PointTemporality,
+    /// The time and origin of the current point, if it is a delta.
+    delta_origin: (TimestampMs, u64),
     /// By labels, and whether the series has deltas.
     indexes: HashMap<(LabelSet, bool), usize>,
     label_bytes: usize,
@@ -104,6 +113,7 @@ pub(crate) struct SeriesCollector<'a> {
     target_info_times: HashMap<usize, KnownTimes>,
     target_info_samples: usize,
     points: usize,
+    deltas: usize,
     /// The first refusal stays.
     reserved: Result<GrowingReservation, RequestMemoryError>,
 }
@@ -114,6 +124,7 @@ impl<'a> SeriesCollector<'a> {
         Self {
             rules,
             temporality: PointTemporality::Cumulative,
+            delta_origin: (TimestampMs::ZERO, 0),
             indexes: HashMap::new(),
             label_bytes: 0,
             built_bytes: 0,
@@ -123,6 +134,7 @@ impl<'a> SeriesCollector<'a> {
             target_info_times: HashMap::new(),
             target_info_samples: 0,
             points: 0,
+            deltas: 0,
             reserved: Ok(memory.growing()),
         }
     }
@@ -145,12 +157,16 @@ impl<'a> SeriesCollector<'a> {
     /// Reserves the memory of what was collected so far.
     fn reserve(&mut self) -> Result<(), RequestMemoryError> {
         let points = self.points + self.target_info_samples;
-        let bytes = self.label_bytes + self.indexes.len() * SERIES_BYTES + points * POINT_BYTES;
+        let bytes = self.label_bytes
+            + self.indexes.len() * SERIES_BYTES
+            + points * POINT_BYTES
+            + self.deltas * ORIGIN_BYTES;
         let grown = self.reserved.as_mut().map_err(|error| *error)?.grow_to(bytes);
         grown.inspect_err(|error| self.reserved = Err(*error))
     }
 
     /// Returns the index of the series with the labels that [`PointLabels::label_set`] builds; adds the series if it is new.
+    /// The caller adds one sample to it, whose origin is noted here.
     pub(crate) fn index_of(
         &mut self,
         labels: &PointLabels<'_>,
@@ -162,11 +178,18 @@ impl<'a> SeriesCollector<'a> {
         let series = &mut self.translation.request.series;
         let label_bytes = &mut self.label_bytes;
         let is_delta = self.temporality != PointTemporality::Cumulative;
-        *self.indexes.entry((labels.label_set(name, more), is_delta)).or_insert_with_key(|(labels, _)| {
-            *label_bytes += labels.as_bytes().len();
-            series.push(SeriesWrite { is_delta, ..SeriesWrite::new(labels.clone()) });
-            series.len() - 1
-        })
+        let index = *self.indexes.entry((labels.label_set(name, more), is_delta)).or_insert_with_key(
+            |(labels, _)| {
+                *label_bytes += labels.as_bytes().len();
+                series.push(SeriesWrite { is_delta, ..SeriesWrite::new(labels.clone()) });
+                series.len() - 1
+            },
+        );
+        if is_delta {
+            series[index].origins.push(self.delta_origin);
+            self.deltas += 1;
+        }
+        index
     }
 
     /// Returns the series at an index from [`Self::index_of`].
@@ -202,38 +225,61 @@ impl<'a> SeriesCollector<'a> {
         series
     }
 
-    fn reject(&mut self, points: usize, reason: PointError) {
+    fn reject(&mut self, metric: &str, points: usize, reason: &PointError) {
         self.translation.rejected += points as u64;
-        self.translation.reason.get_or_insert_with(|| reason.to_string());
+        self.translation.reason.get_or_insert_with(|| format!("{reason}: metric {metric:?}"));
     }
 
+    fn reject_metrics<'m>(&mut self, metrics: impl IntoIterator<Item = &'m Metric>, reason: &PointError) {
+        for metric in metrics {
+            self.reject(&metric.name, points(metric), reason);
+        }
+    }
+
+    /// Adds the points of a resource. If the first rejected point is among them, its reason also names the resource.
     fn resource(&mut self, metrics: &ResourceMetrics) {
         let attributes = metrics.resource.as_ref().map_or(&[][..], |resource| &resource.attributes);
-        let all = || metrics.scope_metrics.iter().flat_map(|scope| &scope.metrics);
+        let had_reason = self.translation.reason.is_some();
+        self.add_scopes(attributes, metrics);
+        if let Some(reason) = self.translation.reason.as_mut().filter(|_| !had_reason) {
+            let identity = identity_labels(attributes).into_iter().rev();
+            reason.extend(identity.map(|(name, value)| format!(", {name} {value:?}")));
+        }
+    }
+
+    fn add_scopes(&mut self, attributes: &[KeyValue], metrics: &ResourceMetrics) {
+        let all = metrics.scope_metrics.iter().flat_map(|scope| &scope.metrics);
         let mut origin = match ScopeLabels::from_resource(attributes, self.rules) {
             Ok(origin) => origin,
-            Err(reason) => return self.reject(all().map(points).sum(), reason.into()),
+            Err(reason) => return self.reject_metrics(all, &reason.into()),
         };
         self.times = None;
+        let resource_hash = OriginHash::default().with_attributes(attributes);
         for scope in &metrics.scope_metrics {
             if let Err(reason) = origin.set_scope(scope, self.rules) {
-                self.reject(scope.metrics.iter().map(points).sum(), reason.into());
+                self.reject_metrics(&scope.metrics, &reason.into());
                 continue;
             }
+            let scope_hash = hash_scope(resource_hash, scope);
             for metric in &scope.metrics {
-                if let Err(reason) = self.metric(metric, &origin) {
-                    self.reject(points(metric), reason);
+                if let Err(reason) = self.metric(metric, &origin, scope_hash) {
+                    self.reject_metrics([metric], &reason);
                 }
             }
         }
         self.temporality = PointTemporality::Cumulative;
         if let Err(reason) = self.target_info(attributes, &origin) {
-            self.reject(1, reason);
+            self.reject("target_info", 1, &reason);
         }
     }
 
     /// Adds the points of a metric. The error is a reason to leave all of them out.
-    fn metric(&mut self, metric: &Metric, origin: &ScopeLabels) -> Result<(), PointError> {
+    fn metric(
+        &mut self,
+        metric: &Metric,
+        origin: &ScopeLabels,
+        scope_hash: OriginHash,
+    ) -> Result<(), PointError> {
         let unreadable = || PointError::UnsupportedType { name: metric.name.clone() };
         let data = metric.data.as_ref().ok_or_else(unreadable)?;
         self.temporality = match (temporality(data), data) {
@@ -260,23 +306,35 @@ impl<'a> SeriesCollector<'a> {
             help: metric.description.clone(),
             unit: unit_name(&metric.unit, self.rules.strategy),
         });
+        let hash = scope_hash.with_text(&metric.name);
         match data {
-            Data::Gauge(gauge) => self.points(&gauge.data_points, &family, origin),
-            Data::Sum(sum) => self.points(&sum.data_points, &family, origin),
-            Data::Histogram(histogram) => self.points(&histogram.data_points, &family, origin),
-            Data::ExponentialHistogram(histogram) => self.points(&histogram.data_points, &family, origin),
-            Data::Summary(summary) => self.points(&summary.data_points, &family, origin),
+            Data::Gauge(gauge) => self.points(&gauge.data_points, &family, origin, hash),
+            Data::Sum(sum) => self.points(&sum.data_points, &family, origin, hash),
+            Data::Histogram(histogram) => self.points(&histogram.data_points, &family, origin, hash),
+            Data::ExponentialHistogram(histogram) => {
+                self.points(&histogram.data_points, &family, origin, hash)
+            }
+            Data::Summary(summary) => self.points(&summary.data_points, &family, origin, hash),
         }
         Ok(())
     }
 
-    fn points<P: DataPoint>(&mut self, points: &[P], family: &str, origin: &ScopeLabels) {
+    fn points<P: DataPoint>(
+        &mut self,
+        points: &[P],
+        family: &str,
+        origin: &ScopeLabels,
+        metric_hash: OriginHash,
+    ) {
         for point in points {
+            if self.temporality != PointTemporality::Cumulative {
+                self.delta_origin = (point.time_ms(), point.origin(metric_hash).0);
+            }
             let labels = self
                 .room()
                 .and_then(|()| origin.labels(point.attributes(), self.rules).map_err(PointError::Name));
             if let Err(reason) = labels.and_then(|labels| point.add(family, &labels, self)) {
-                self.reject(1, reason);
+                self.reject(family, 1, &reason);
                 continue;
             }
             let time_ms = point.time_ms();
@@ -293,7 +351,10 @@ impl<'a> SeriesCollector<'a> {
         if self.target_info_samples >= TARGET_INFO_SAMPLES_MAX {
             return Err(PointError::TooMuchTargetInfo { samples_max: TARGET_INFO_SAMPLES_MAX });
         }
-        let first = first.max(last - TARGET_INFO_STEP_MS * TARGET_INFO_MAX);
+        let oldest = last - TARGET_INFO_STEP_MS * TARGET_INFO_MAX;
+        // On multiples of the step, requests that all have one stale point repeat the same samples instead of adding new ones.
+        let first =
+            if first < oldest { oldest.align_down(TARGET_INFO_STEP_MS) + TARGET_INFO_STEP_MS } else { first };
         let times = (first.0..last.0).step_by(TARGET_INFO_STEP_MS as usize).map(TimestampMs).chain([last]);
         let index = self.index_of(&labels, "target_info", None);
         let samples = &mut self.translation.request.series[index].samples;
@@ -304,6 +365,13 @@ impl<'a> SeriesCollector<'a> {
         self.target_info_samples += samples.len() - known.samples_read;
         Ok(())
     }
+}
+
+/// Adds a scope to the origin of its resource. A scope that is left out equals an empty one.
+fn hash_scope(resource_hash: OriginHash, metrics: &ScopeMetrics) -> OriginHash {
+    let empty = InstrumentationScope::default();
+    let scope = metrics.scope.as_ref().unwrap_or(&empty);
+    resource_hash.with_text(&scope.name).with_text(&scope.version).with_attributes(&scope.attributes)
 }
 
 /// Counts the points of a metric; one that was not understood counts as one point.

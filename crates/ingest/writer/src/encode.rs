@@ -35,6 +35,7 @@ pub(crate) fn encode(
             // The shard may add a sample just after the start, and must hold none from before its split.
             builder.widen_last_as_delta(
                 wide.start_ms.max(begun_ms.saturating_sub(1)),
+                wide.origin,
                 wide.histogram.as_deref(),
             );
         } else {

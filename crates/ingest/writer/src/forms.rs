@@ -105,7 +105,7 @@ impl<'a> StoredForms<'a> {
     }
 }
 
-fn borders(state: &ControlState) -> &[LabelBorder] {
+pub(crate) fn borders(state: &ControlState) -> &[LabelBorder] {
     state.settings.as_ref().map_or(&[], |settings| settings.label_borders())
 }
 
@@ -133,7 +133,7 @@ mod tests {
         for value in ["eu", "us"] {
             let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", "m"), ("cluster", value)]));
             for time_ms in [99, 100] {
-                let wide = WideValue { start_ms: TimestampMs(90), histogram: None, is_delta: true };
+                let wide = WideValue { start_ms: TimestampMs(90), is_delta: true, ..WideValue::default() };
                 let float = HandleSample::float(series.clone(), TimestampMs(time_ms), 1.0);
                 data.samples.push(HandleSample { wide: Some(Box::new(wide)), ..float });
             }

@@ -17,6 +17,7 @@ mod forms;
 mod handle;
 mod known;
 mod moved;
+mod origins;
 mod packed_labels;
 mod parts;
 mod push;

@@ -12,6 +12,7 @@
 
 use std::sync::Arc;
 
+use batch::DeltaOrigin;
 use cluster::ControlState;
 use model::{FloatHistogram, TimestampMs};
 use parking_lot::Mutex;
@@ -20,6 +21,7 @@ use storage::{AppendOutcome, InvalidLabels, SeriesLabels, SeriesWrite, WriteRequ
 use crate::forms::{StoredForm, StoredForms};
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle, SeriesLocation, WideValue};
 use crate::known::{KnownLocation, KnownSeries, LabelsFingerprint, fingerprint};
+use crate::origins::complete_origins;
 use crate::parts::AppendData;
 
 /// Known locations of series from earlier pushes.
@@ -78,8 +80,12 @@ impl PushedSeriesLocations {
         outcome: &mut AppendOutcome,
     ) -> (AppendData, Vec<PushedSeries>) {
         let forms = StoredForms::new(state, || request.series.iter().filter_map(oldest_ms).min());
+        let has_deltas = request.series.iter().any(|series| series.is_delta);
         let (mut data, series) = self.resolve(request, &forms.first, state.recoveries(), outcome);
         forms.apply(&mut data);
+        if has_deltas {
+            complete_origins(&mut data.samples, state);
+        }
         (data, series)
     }
 
@@ -124,7 +130,7 @@ impl PushedSeriesLocations {
             add_samples(&mut samples, &handle, write.samples, write.histograms);
             set_starts(&mut samples[first_sample..], &write.starts);
             if write.is_delta {
-                mark_deltas(&mut samples[first_sample..]);
+                mark_deltas(&mut samples[first_sample..], &write.origins);
             }
             for exemplar in write.exemplars {
                 exemplars.push(HandleExemplar { series: handle.clone(), exemplar });
@@ -187,22 +193,32 @@ fn add_samples(
     }));
 }
 
-fn mark_deltas(samples: &mut [HandleSample]) {
-    for sample in samples {
-        sample.wide.get_or_insert_default().is_delta = true;
-    }
+fn set_starts(samples: &mut [HandleSample], starts: &[(TimestampMs, TimestampMs)]) {
+    set_by_time(samples, starts, |wide, start_ms| wide.start_ms = start_ms);
 }
 
-/// Sets the start timestamps of one series' samples, matched by time. Deltas of several workers can share a time, and are matched in order.
-fn set_starts(samples: &mut [HandleSample], starts: &[(TimestampMs, TimestampMs)]) {
-    if starts.is_empty() {
+/// Marks one series' samples as deltas with the hashes of their origins.
+fn mark_deltas(samples: &mut [HandleSample], origins: &[(TimestampMs, u64)]) {
+    for sample in samples.iter_mut() {
+        sample.wide.get_or_insert_default().is_delta = true;
+    }
+    set_by_time(samples, origins, |wide, hash| wide.origin = Some(DeltaOrigin { hash, is_movable: false }));
+}
+
+/// Gives one series' samples the entries of their times. Deltas of several workers can share a time, and are matched in order.
+fn set_by_time<T: Copy>(
+    samples: &mut [HandleSample],
+    entries: &[(TimestampMs, T)],
+    set: impl Fn(&mut WideValue, T),
+) {
+    if entries.is_empty() {
         return;
     }
     for same_time in samples.chunk_by_mut(|one, next| one.time_ms == next.time_ms) {
-        let first = starts.partition_point(|(time_ms, _)| *time_ms < same_time[0].time_ms);
-        for (sample, (time_ms, start_ms)) in same_time.iter_mut().zip(&starts[first..]) {
+        let first = entries.partition_point(|(time_ms, _)| *time_ms < same_time[0].time_ms);
+        for (sample, (time_ms, entry)) in same_time.iter_mut().zip(&entries[first..]) {
             if *time_ms == sample.time_ms {
-                sample.wide.get_or_insert_default().start_ms = *start_ms;
+                set(sample.wide.get_or_insert_default(), *entry);
             }
         }
     }

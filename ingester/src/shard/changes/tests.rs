@@ -124,7 +124,7 @@ fn a_delta_changes_its_metric_from_its_start() {
     let mut builder = BatchBuilder::new();
     let index = builder.declare(&labels_of("deltas"));
     builder.push_declared(index, TimestampMs(NOW_MS), 1.0);
-    builder.widen_last_as_delta(TimestampMs(NOW_MS - 5 * LATE_MS), None);
+    builder.widen_last_as_delta(TimestampMs(NOW_MS - 5 * LATE_MS), None, None);
     tracked.apply(builder);
     assert_eq!(tracked.since(mark, &["deltas"]), NOW_MS - 5 * LATE_MS);
     assert_eq!(tracked.since(mark, &["up"]), NOW_MS);

@@ -144,7 +144,7 @@ fn append_value(log: &mut TestLog, start_ms: Option<i64>, time_ms: i64, value: f
     let index = builder.declare(&LabelSet::from_pairs([("__name__", name)]));
     builder.push_declared(index, TimestampMs(time_ms), value);
     if let Some(start_ms) = start_ms {
-        builder.widen_last_as_delta(TimestampMs(start_ms), None);
+        builder.widen_last_as_delta(TimestampMs(start_ms), None, None);
     }
     let batches = vec![builder.finish()];
     let response =

@@ -17,6 +17,8 @@ use crate::series::MemSeries;
 pub(crate) enum SampleVerdict {
     Accepted,
     Duplicate,
+    /// A delta that equals a counted one, also in its origin.
+    RepeatedDelta,
     /// A staleness marker of a series that continues.
     SkippedMarker,
     Conflicting(ExistingSample),
@@ -37,6 +39,10 @@ impl SampleVerdict {
         match self {
             Self::Accepted => outcome.accepted += 1,
             Self::Duplicate => outcome.duplicate += 1,
+            Self::RepeatedDelta => {
+                outcome.duplicate += 1;
+                outcome.repeated_deltas += 1;
+            }
             Self::SkippedMarker => outcome.skipped_markers += 1,
             Self::Conflicting(existing) => outcome.conflict(position, existing),
             Self::Refused(kind) => outcome.refuse(position, kind),
@@ -170,7 +176,8 @@ impl HeadState {
             None => self.append(stamp_ms, series, sample.time_ms, sample.value),
             Some(wide) if wide.is_delta => {
                 let interval = TimeRange::new(wide.start_ms, sample.time_ms);
-                self.add_delta(stamp_ms, series, interval, AnySample::from_batch(sample, Some(wide)).value)
+                let delta = AnySample::from_batch(sample, Some(wide)).value;
+                self.add_delta(stamp_ms, series, interval, wide.origin, delta)
             }
             Some(_) => self.append(stamp_ms, series, sample.time_ms, AnySample::from_batch(sample, wide)),
         };
@@ -199,7 +206,7 @@ impl HeadState {
         outcome: &mut BatchOutcome,
     ) {
         let time_ms = sample.time_ms;
-        let is_taken = self.late_window_ms > Some(0) && time_ms >= self.window_start_ms(stamp_ms);
+        let is_taken = self.is_in_late_window(stamp_ms, time_ms);
         match omission {
             SeriesOmission::Refused(kind) => outcome.refuse(position, *kind),
             SeriesOmission::OnlyLate(hash, labels) if is_taken => {
@@ -209,6 +216,11 @@ impl HeadState {
             }
             SeriesOmission::OnlyLate(..) => outcome.refuse(position, RefusalKind::TooOld),
         }
+    }
+
+    /// Returns whether a time from before the last cut is still accepted.
+    pub(crate) fn is_in_late_window(&self, stamp_ms: TimestampMs, time_ms: TimestampMs) -> bool {
+        self.late_window_ms > Some(0) && time_ms >= self.window_start_ms(stamp_ms)
     }
 
     /// Returns the oldest time at which an out-of-order sample is accepted.

@@ -26,7 +26,7 @@ fn add(
     let mut builder = BatchBuilder::new();
     let index = builder.declare(&LabelSet::from_pairs([("__name__", "orders_total")]));
     builder.push_declared(index, TimestampMs(end_ms), value);
-    builder.widen_last_as_delta(TimestampMs(start_ms), histogram);
+    builder.widen_last_as_delta(TimestampMs(start_ms), None, histogram);
     head.apply(
         TimestampMs(1_000_000),
         &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"),

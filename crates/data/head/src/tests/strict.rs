@@ -30,7 +30,7 @@ fn apply(head: &Head, name: &str, start_ms: Option<i64>, time_ms: i64, value: f6
     let index = builder.declare(&LabelSet::from_pairs([("__name__", name), (name, "x")]));
     builder.push_declared(index, TimestampMs(time_ms), value);
     if let Some(start_ms) = start_ms {
-        builder.widen_last_as_delta(TimestampMs(start_ms), None);
+        builder.widen_last_as_delta(TimestampMs(start_ms), None, None);
     }
     head.apply(
         TimestampMs(1_000_000),

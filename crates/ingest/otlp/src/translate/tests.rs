@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::wire::any_value::Value;
 use crate::wire::{
-    AnyValue, Gauge, HistogramDataPoint, NumberDataPoint, Resource, ScopeMetrics, metric, number_data_point,
+    AnyValue, Gauge, HistogramDataPoint, NumberDataPoint, Resource, metric, number_data_point,
 };
 
 fn translate(request: &ExportMetricsServiceRequest, rules: &OtlpConfig) -> TranslatedRequest {
@@ -174,6 +174,38 @@ fn resources_with_the_same_labels_share_their_target_info() {
 }
 
 #[test]
+fn a_stale_point_in_every_request_adds_no_old_target_info() {
+    let times = |now_ms| {
+        let attributes = vec![attribute("service.name", "shop"), attribute("host.name", "h")];
+        let sent = request(attributes, vec![gauge("x", &[(7, ""), (now_ms, "")])]);
+        let mut samples = translate(&sent, &OtlpConfig::default()).request.series.remove(1).samples;
+        assert_eq!(samples.pop(), Some((TimestampMs(now_ms as i64), 1.0)));
+        samples
+    };
+    assert_eq!(times(30_010_000), times(30_020_000));
+}
+
+#[test]
+fn a_rejection_names_the_metric_and_sender_of_its_first_point() {
+    let resource = |service: &str, metric| {
+        let attributes = vec![attribute("service.name", service), attribute("service.instance.id", "a")];
+        request(attributes, vec![metric]).resource_metrics.remove(0)
+    };
+    let mut blank = gauge("blank", &[(7, "")]);
+    if let Some(metric::Data::Gauge(gauge)) = &mut blank.data {
+        gauge.data_points[0].attributes.push(attribute("", "x"));
+    }
+    let resource_metrics = vec![
+        resource("shop", gauge("x", &[(7, "")])),
+        resource("checkout", blank.clone()),
+        resource("cart", blank),
+    ];
+    let translation = translate(&ExportMetricsServiceRequest { resource_metrics }, &OtlpConfig::default());
+    let expected = r#"label name is empty: metric "blank", job "checkout", instance "a""#;
+    assert_eq!((translation.rejected, translation.reason.as_deref()), (2, Some(expected)));
+}
+
+#[test]
 fn target_info_counts_towards_the_limits() {
     let rules = OtlpConfig::default();
     let resource = |host: &str| {
@@ -241,6 +273,40 @@ fn deltas_are_marked_and_always_have_a_start() {
             assert!(one.is_delta && one.starts == [(TimestampMs(100_000), TimestampMs(40_000))], "{one:?}");
             assert!(one.histograms.iter().all(|(_, histogram)| histogram.schema == 8));
         }
+    }
+}
+
+#[test]
+fn the_origin_of_a_delta_has_all_that_its_sender_gave() {
+    let origin = |attributes: [&str; 2], scope: &str, state: &str, times_ns: [u64; 2]| {
+        let point = NumberDataPoint {
+            start_time_unix_nano: times_ns[0],
+            time_unix_nano: times_ns[1],
+            value: Some(number_data_point::Value::AsInt(1)),
+            attributes: vec![attribute("job", state)],
+            ..NumberDataPoint::default()
+        };
+        let sum =
+            crate::wire::Sum { data_points: vec![point], aggregation_temporality: 1, is_monotonic: true };
+        let metric = Metric { name: "m".into(), data: Some(metric::Data::Sum(sum)), ..Metric::default() };
+        let mut sent = request(attributes.map(|key| attribute(key, "shop")).to_vec(), vec![metric]);
+        sent.resource_metrics[0].scope_metrics[0].scope.get_or_insert_default().name = scope.to_owned();
+        let series = translate(&sent, &OtlpConfig::default()).request.series.remove(0);
+        assert_eq!(series.labels.decode().expect("valid").to_string(), r#"m_total{job="shop"}"#);
+        assert_eq!(series.origins.len(), 1);
+        series.origins[0].1
+    };
+    let first = origin(["service.name", "pod"], "a", "x", [1, 2]);
+    assert_eq!(first, 0xac3c_e0b6_7515_10c5, "a retry after an upgrade must have the same origin");
+    assert_eq!(origin(["pod", "service.name"], "a", "x", [1, 2]), first);
+    for other in [
+        origin(["service.name", "host"], "a", "x", [1, 2]),
+        origin(["service.name", "pod"], "b", "x", [1, 2]),
+        origin(["service.name", "pod"], "a", "y", [1, 2]),
+        origin(["service.name", "pod"], "a", "x", [0, 2]),
+        origin(["service.name", "pod"], "a", "x", [1, 3]),
+    ] {
+        assert_ne!(other, first);
     }
 }
 
