@@ -1,18 +1,20 @@
-//! Looks now and then for the metrics that a group's rules need, and that have no series at all.
+//! Looks now and then for the metrics that a group's rules need, and that have no series at all, or none of the job that a rule names.
 //!
 //! It only reports. It runs beside the evaluations, which never wait for it, and a rule whose lookup fails shows no missing metric.
+
+mod search;
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::ClusterLevel;
-use proto::query::{MissingMetrics, NamedMetrics};
-use service::chain;
 use tokio::sync::Semaphore;
 use tracing::info;
 
+use self::search::{MetricSearch, MissingMetric};
 use crate::load::{ConfiguredGroups, LoadedGroup};
+use crate::needed_metrics::NeededMetrics;
 use crate::query::LiveQueriers;
 use crate::status::SharedStatus;
 
@@ -60,24 +62,10 @@ impl MetricCheck {
 
     async fn check_rules(&self, indexes: &[usize], round: u32) {
         let _permit = self.permits.acquire().await.expect("nothing closes the semaphore");
-        let mut asked_indexes = Vec::new();
-        let mut rules = Vec::new();
-        for &index in indexes {
-            let rule = self.list_due_metrics(index, round);
-            if rule.metrics.is_empty() {
-                self.status.note_missing_metrics(index, Some(Vec::new()));
-            } else {
-                asked_indexes.push(index);
-                rules.push(rule);
-            }
-        }
-        if rules.is_empty() {
-            return;
-        }
-        let results = self.queriers.find_missing_metrics(rules).await.unwrap_or_else(|error| {
-            vec![MissingMetrics { metrics: Vec::new(), error: chain(&error) }; asked_indexes.len()]
-        });
-        if let Some(MissingMetrics { error, .. }) = results.iter().find(|result| !result.error.is_empty()) {
+        let rules = indexes.iter().map(|index| (*index, self.list_due_metrics(*index, round))).collect();
+        let mut search = MetricSearch::new(self);
+        let results = search.find_missing(&self.group, rules).await;
+        if let Some(error) = results.iter().find_map(|result| result.as_ref().err()) {
             info!(
                 file = self.group.file,
                 group = self.group.name,
@@ -85,23 +73,18 @@ impl MetricCheck {
                 "cannot tell which metrics of a rule are missing"
             );
         }
-        for (index, result) in asked_indexes.into_iter().zip(results) {
-            self.status.note_missing_metrics(index, result.error.is_empty().then_some(result.metrics));
+        for (index, result) in indexes.iter().zip(results) {
+            let texts = result.ok().map(|missing| missing.iter().map(MissingMetric::to_string).collect());
+            self.status.note_missing_metrics(*index, texts);
         }
     }
 
-    fn list_due_metrics(&self, index: usize, round: u32) -> NamedMetrics {
-        let group = &self.group;
-        let needed = &group.inputs.rules[index].needed;
-        let missing = self.status.list_missing_metrics(index).filter(|_| round > 0);
-        let mut metrics = missing.unwrap_or_else(|| needed.names.clone());
-        // A recording rule whose filter matches nothing has no series. If it is blind, it shows that itself.
-        let configured = self.configured.index();
-        metrics.retain(|metric| !configured.is_recorded_for(group, metric));
-        NamedMetrics {
-            query: group.rules[index].expr().to_owned(),
-            metrics,
-            reach_ms: needed.reach_ms.saturating_add(group.query_offset_ms).saturating_add(self.lookback_ms),
+    fn list_due_metrics(&self, index: usize, round: u32) -> NeededMetrics {
+        let needed = &self.group.inputs.rules[index].needed;
+        match self.status.list_missing_metrics(index).filter(|_| round > 0) {
+            // An entry begins with the name of its metric.
+            Some(missing) => needed.filter(|name| missing.iter().any(|entry| entry.starts_with(name))),
+            None => needed.clone(),
         }
     }
 }

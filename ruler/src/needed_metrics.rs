@@ -1,7 +1,10 @@
 //! Finds the metrics without which a rule is blind. Pure.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
+use model::labels::quote;
+use model::{MatchOp, Matcher};
 use promql::Expr;
 use promql::ast::{AtModifier, DurationSpec, NodeKind};
 
@@ -17,13 +20,49 @@ const ALERT_METRICS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
 pub(crate) struct NeededMetrics {
     /// Sorted, each once.
     pub(crate) names: Vec<String>,
+    /// Those whose selectors name a job, with that job. Sorted, each once.
+    pub(crate) jobs: Vec<NeededJob>,
     /// The largest sum of the ranges and offsets around one of them.
     pub(crate) reach_ms: i64,
 }
 
+/// The series of a metric that have a job. Other labels are usually filters, which match nothing while all is well.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NeededJob {
+    pub(crate) metric: String,
+    pub(crate) job: String,
+    /// Whether `job` is a regular expression.
+    pub(crate) is_pattern: bool,
+}
+
+impl NeededJob {
+    fn from_selector(selector: &[Matcher]) -> Option<Self> {
+        let matcher = selector.iter().find(|matcher| &*matcher.name == "job" && !matcher.is_negative())?;
+        let is_pattern = matcher.op == MatchOp::Regex;
+        Some(Self { metric: find_exact_name(selector)?, job: matcher.value.to_string(), is_pattern })
+    }
+}
+
+impl fmt::Display for NeededJob {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let op = if self.is_pattern { MatchOp::Regex } else { MatchOp::Equal };
+        write!(f, "{}{{job{}{}}}", self.metric, op.as_str(), quote(&self.job))
+    }
+}
+
 impl NeededMetrics {
+    /// Returns the metrics whose names meet a condition, with their jobs.
+    pub(crate) fn filter(&self, keeps: impl Fn(&str) -> bool) -> Self {
+        Self {
+            names: self.names.iter().filter(|name| keeps(name)).cloned().collect(),
+            jobs: self.jobs.iter().filter(|job| keeps(&job.metric)).cloned().collect(),
+            reach_ms: self.reach_ms,
+        }
+    }
+
     pub(crate) fn from_expr(expr: &Expr) -> Self {
         let mut needed = BTreeSet::new();
+        let mut jobs = BTreeSet::<NeededJob>::new();
         let mut exempt = BTreeSet::from(ALERT_METRICS.map(str::to_owned));
         let mut reach_ms_max = 0;
         // By node: how far back its parents read, or `None` if one of them exempts it.
@@ -36,13 +75,13 @@ impl NeededMetrics {
             let NodeKind::Selector(selector) = &node.kind else { continue };
             let names = if reach_ms.is_some() { &mut needed } else { &mut exempt };
             names.extend(find_exact_name(&selector.matchers));
+            jobs.extend(NeededJob::from_selector(&selector.matchers));
             reach_ms_max = reach_ms_max.max(reach_ms.unwrap_or(0));
         }
         // `x == 0 or absent(x)` notices that `x` is gone, so an exemption holds for the whole rule.
-        Self {
-            names: needed.difference(&exempt).take(METRICS_MAX).cloned().collect(),
-            reach_ms: reach_ms_max,
-        }
+        let names: Vec<String> = needed.difference(&exempt).take(METRICS_MAX).cloned().collect();
+        let jobs = jobs.into_iter().filter(|job| names.contains(&job.metric)).take(METRICS_MAX).collect();
+        Self { names, jobs, reach_ms: reach_ms_max }
     }
 }
 
@@ -70,6 +109,22 @@ fn resolve_ms(duration: &DurationSpec) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rule_needs_the_jobs_that_it_names_with_a_metric() {
+        for (query, jobs) in [
+            ("a{job='x', code='500'} / a{job='x'} + b{job=~'y.*'}", r#"a{job="x"} b{job=~"y.*"}"#),
+            ("a{job!='x'} + b{job!~'x'} + {job='x'}", ""),
+            ("up{job='x'} == 0 or absent(up{job='x'})", ""),
+        ] {
+            let needed = NeededMetrics::from_expr(&promql::parse(query).expect("a valid query"));
+            assert_eq!(
+                Vec::from_iter(needed.jobs.iter().map(NeededJob::to_string)).join(" "),
+                jobs,
+                "{query}"
+            );
+        }
+    }
 
     #[test]
     fn a_rule_needs_the_metrics_that_it_names_unless_it_expects_their_absence() {

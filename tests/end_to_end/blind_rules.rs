@@ -10,7 +10,7 @@ const RULES: &str = r#"
 groups:
   - name: quiet
     rules:
-      - {alert: Filtered, expr: 'load{job="none"} > 100'}
+      - {alert: Filtered, expr: 'load{state="none"} > 100'}
       - {alert: Absent, expr: absent(never)}
       - {record: "high:load", expr: load > 100}
       - {alert: Recorded, expr: "high:load"}
@@ -21,6 +21,11 @@ groups:
       - {alert: Ended, expr: batch > 100}
       - {alert: Elsewhere, expr: cores > 100}
       - {alert: Named, expr: 'cores{cluster="us"} > 100'}
+      - {alert: WrongJob, expr: 'load{job="none"} > 100'}
+      - {alert: AnyJob, expr: 'load{job=~".*"} > 100'}
+      - {alert: ReadsBlind, expr: "twice:cores > 100"}
+      - {record: "twice:cores", expr: "2 * sum:cores"}
+      - {record: "sum:cores", expr: sum(cores)}
   - name: global
     scope: all
     partial_response_strategy: warn
@@ -81,17 +86,22 @@ async fn a_rule_shows_the_metrics_and_clusters_that_it_lacks() {
     write(&eu, "load", now_ms(), 1.0).await;
     let hub = start_global(dir.path(), "hub", &[("eu", &near)], "").await;
     for norn in [&eu, &hub] {
-        wait_for_missing(norn, &json!({"Misspelt": ["lod"], "Ended": ["batch"], "Elsewhere": ["cores"]}))
-            .await;
+        let expected = json!({
+            "Misspelt": ["lod"], "Ended": ["batch"], "Elsewhere": ["cores"], "WrongJob": [r#"load{job="none"}"#],
+            "sum:cores": ["cores"], "twice:cores": ["sum:cores"], "ReadsBlind": ["twice:cores"],
+        });
+        wait_for_missing(norn, &expected).await;
     }
-    wait_for_gauge(&eu, "mixed", 3).await;
+    wait_for_gauge(&eu, "mixed", 7).await;
+    wait_for_verdict(&eu, "--group=mixed", 1, r#"the metric "load" has no series with job="none""#).await;
     wait_for_verdict(&hub, "--cluster=eu", 1, r#"rule "Misspelt": the metric "lod" has no series"#).await;
     wait_for_verdict(&eu, "--group=quiet", 0, "Blind rules: 0 of 5.").await;
     wait_for_verdict(&eu, "--group=quiet --group=other", 2, r#"there is no group "other""#).await;
 
     write(&eu, "lod", now_ms(), 1.0).await;
-    wait_for_gauge(&eu, "mixed", 2).await;
-    wait_for_verdict(&eu, "--ignore-metric=batch --ignore-metric=cores", 0, "0 of 10.").await;
+    wait_for_gauge(&eu, "mixed", 6).await;
+    wait_for_verdict(&eu, "--ignore-metric=bat* --ignore-metric=cores --ignore-metric=load", 0, "0 of 15.")
+        .await;
 
     us.kill();
     wait_for_gauge(&eu, "global", 1).await;
@@ -108,7 +118,7 @@ async fn a_rule_shows_the_metrics_and_clusters_that_it_lacks() {
         if is_logged { Ok(()) } else { Err("none yet".to_owned()) }
     })
     .await;
-    wait_for_gauge(&eu, "mixed", 2).await;
+    wait_for_gauge(&eu, "mixed", 6).await;
     let data = eu.api().json("/api/v1/rules?rule_name[]=Partial").await.expect("it answers");
     let rule = &data["data"]["groups"][0]["rules"][0];
     assert!(

@@ -1,4 +1,4 @@
-//! The gRPC service that tells a ruler which metrics of its rules have no series.
+//! The gRPC service that tells a ruler which metrics of its rules have no series, at all or of a job.
 //!
 //! It reads only indexes, with each rule's scope and tenant. It takes no permit or memory of rules, and does not count as usage.
 //! A metric is missing only if everything that the rule reads has answered.
@@ -11,7 +11,9 @@ use api::{ApiError, Completeness, Queries, ReadScope};
 use model::labels::METRIC_NAME;
 use model::{ErrorKind, Matcher, TimeRange};
 use proto::query::rule_metrics_server::RuleMetrics;
-use proto::query::{MissingMetrics, MissingRequest, MissingResponse, NamedMetrics};
+use proto::query::{JobMetric, MissingMetrics, MissingRequest, MissingResponse, NamedMetrics};
+use proto::selectors::matchers_from_wire;
+use proto::store;
 use storage::{LabelRequest, StorageError};
 use tonic::{Request, Response, Status};
 
@@ -25,6 +27,15 @@ pub(crate) struct RuleMetricsService {
     pub(crate) queries: Arc<Queries>,
     pub(crate) clusters: Arc<ClusterSet>,
     pub(crate) tenants: FollowedTenants,
+}
+
+/// The name of a metric, and the job that its series must have.
+type WantedSeries = (Option<WantedJob>, String);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct WantedJob {
+    value: String,
+    is_pattern: bool,
 }
 
 /// The work for one request.
@@ -47,12 +58,12 @@ impl RuleMetrics for RuleMetricsService {
         }
         let mut rules = vec![MissingMetrics::default(); request.rules.len()];
         for indexes in by_clusters.into_values() {
-            let metrics = indexes.iter().flat_map(|index| &request.rules[*index].metrics).cloned().collect();
+            let metrics = indexes.iter().flat_map(|index| list_wanted(&request.rules[*index])).collect();
             let not_recent = search.keep_missing(&request.rules[indexes[0]], metrics, RECENT_MS).await;
             for index in indexes {
                 match &not_recent {
                     Ok(not_recent) => match search.finish_rule(&request.rules[index], not_recent).await {
-                        Ok(metrics) => rules[index].metrics = Vec::from_iter(metrics),
+                        Ok(missing) => rules[index] = encode_missing(missing),
                         Err(error) => rules[index].error = error.to_string(),
                     },
                     Err(error) => rules[index].error = error.to_string(),
@@ -60,6 +71,36 @@ impl RuleMetrics for RuleMetricsService {
             }
         }
         Ok(Response::new(MissingResponse { rules }))
+    }
+}
+
+fn list_wanted(rule: &NamedMetrics) -> Vec<WantedSeries> {
+    let mut wanted: Vec<WantedSeries> = rule.metrics.iter().map(|metric| (None, metric.clone())).collect();
+    for JobMetric { metric, job, is_pattern } in rule.jobs.iter().cloned() {
+        wanted.push((Some(WantedJob { value: job, is_pattern }), metric));
+    }
+    wanted
+}
+
+fn encode_missing(missing: BTreeSet<WantedSeries>) -> MissingMetrics {
+    let mut response = MissingMetrics::default();
+    for (job, metric) in missing {
+        match job {
+            Some(WantedJob { value, is_pattern }) => {
+                response.jobs.push(JobMetric { metric, job: value, is_pattern })
+            }
+            None => response.metrics.push(metric),
+        }
+    }
+    response
+}
+
+impl WantedJob {
+    async fn compile(&self) -> Result<Vec<Matcher>, StorageError> {
+        let op = if self.is_pattern { store::matcher::Op::Regex } else { store::matcher::Op::Equal };
+        let matchers = [store::Matcher { op: op.into(), name: "job".to_owned(), value: self.value.clone() }];
+        let compiled = matchers_from_wire(&matchers).await;
+        compiled.map_err(|status| StorageError::new(ErrorKind::Invalid, status.message().to_owned()))
     }
 }
 
@@ -77,10 +118,10 @@ impl<'a> MetricSearch<'a> {
     async fn finish_rule(
         &self,
         rule: &'a NamedMetrics,
-        not_recent: &BTreeSet<String>,
-    ) -> Result<BTreeSet<String>, ApiError> {
-        let mut metrics: BTreeSet<String> =
-            rule.metrics.iter().filter(|metric| not_recent.contains(*metric)).cloned().collect();
+        not_recent: &BTreeSet<WantedSeries>,
+    ) -> Result<BTreeSet<WantedSeries>, ApiError> {
+        let mut metrics: BTreeSet<WantedSeries> =
+            list_wanted(rule).into_iter().filter(|wanted| not_recent.contains(wanted)).collect();
         if rule.reach_ms > RECENT_MS {
             metrics = self.keep_missing(rule, metrics, rule.reach_ms).await?;
         }
@@ -94,22 +135,43 @@ impl<'a> MetricSearch<'a> {
         Ok(metrics)
     }
 
-    /// Returns those of `metrics` that have no series of at most this age in the clusters of a rule.
+    /// Returns those of `wanted` that have no series of at most this age in the clusters of a rule. Each job takes one lookup.
     async fn keep_missing(
         &self,
         rule: &'a NamedMetrics,
+        wanted: BTreeSet<WantedSeries>,
+        age_ms: i64,
+    ) -> Result<BTreeSet<WantedSeries>, ApiError> {
+        let mut by_job: BTreeMap<Option<WantedJob>, BTreeSet<String>> = BTreeMap::new();
+        for (job, metric) in wanted {
+            by_job.entry(job).or_default().insert(metric);
+        }
+        let mut missing = BTreeSet::new();
+        for (job, metrics) in by_job {
+            let matchers = match &job {
+                Some(job) => job.compile().await?,
+                None => Vec::new(),
+            };
+            for metric in self.keep_unmatched(rule, metrics, &matchers, age_ms).await? {
+                missing.insert((job.clone(), metric));
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Returns those of `metrics`, which must not be empty, that have no such series with these matchers.
+    async fn keep_unmatched(
+        &self,
+        rule: &'a NamedMetrics,
         mut metrics: BTreeSet<String>,
+        matchers: &[Matcher],
         age_ms: i64,
     ) -> Result<BTreeSet<String>, ApiError> {
-        // A request without selectors would list all metrics.
-        if metrics.is_empty() {
-            return Ok(metrics);
-        }
         let time_ms = self.request.time_ms;
         let request = &LabelRequest {
             selectors: metrics
                 .iter()
-                .map(|metric| vec![Matcher::equal(METRIC_NAME, metric.as_str())])
+                .map(|metric| [&[Matcher::equal(METRIC_NAME, metric.as_str())], matchers].concat())
                 .collect(),
             range: TimeRange::from_ms(time_ms.saturating_sub(age_ms), time_ms),
             limit: None,

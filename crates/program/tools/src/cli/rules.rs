@@ -36,7 +36,7 @@ pub struct BlindRulesFlags {
     /// Only the groups of this name, which must exist; may be repeated
     #[arg(long = "group", value_name = "NAME")]
     pub(crate) groups: Vec<String>,
-    /// Metric that may be missing; may be repeated
+    /// Metric that may be missing, or the beginning of such names and a star; may be repeated
     #[arg(long = "ignore-metric", value_name = "NAME")]
     pub(crate) ignored_metrics: Vec<String>,
     /// How long to wait until all rules are checked

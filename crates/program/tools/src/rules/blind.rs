@@ -63,9 +63,10 @@ impl BlindReport {
     fn from_response(response: &Value, flags: &BlindRulesFlags) -> Self {
         let mut report = Self { unknown: list_texts(&response["warnings"]), ..Self::default() };
         let groups = list_items(&response["data"]["groups"]);
+        let ignored_metrics = add_recorded_metrics(flags.ignored_metrics.clone(), groups);
         for group in groups {
             for rule in list_items(&group["rules"]) {
-                report.add_rule(group, rule, &flags.ignored_metrics);
+                report.add_rule(group, rule, &ignored_metrics);
             }
         }
         for name in
@@ -85,9 +86,8 @@ impl BlindReport {
         let location = format!("file {}, group {}, rule {}", group["file"], group["name"], rule["name"]);
         let missing = list_texts(&rule["missingMetrics"])
             .into_iter()
-            .filter(|metric| !ignored_metrics.contains(metric));
-        let mut reasons: Vec<String> =
-            missing.map(|metric| format!("the metric {metric:?} has no series")).collect();
+            .filter(|metric| !is_ignored(metric, ignored_metrics));
+        let mut reasons: Vec<String> = missing.map(|metric| describe_missing(&metric)).collect();
         reasons.extend(list_texts(&rule["warnings"]));
         if !reasons.is_empty() {
             self.blind.push(format!("{location}: {}", reasons.join("; ")));
@@ -109,6 +109,44 @@ impl BlindReport {
         let doubt = if self.unknown.is_empty() { "" } else { ", and perhaps more" };
         writeln!(out, "Blind rules: {} of {}{doubt}.", self.blind.len(), self.rules)
     }
+}
+
+/// Splits an entry of `missingMetrics`, such as `up{job="api"}`, into the name and what follows `job`.
+fn split_job(entry: &str) -> (&str, Option<&str>) {
+    let parts = entry.strip_suffix('}').and_then(|rest| rest.split_once("{job"));
+    parts.map_or((entry, None), |(name, job)| (name, Some(job)))
+}
+
+fn describe_missing(entry: &str) -> String {
+    match split_job(entry) {
+        (name, Some(job)) => format!("the metric {name:?} has no series with job{job}"),
+        (name, None) => format!("the metric {name:?} has no series"),
+    }
+}
+
+fn is_ignored(entry: &str, ignored_metrics: &[String]) -> bool {
+    let (name, _) = split_job(entry);
+    ignored_metrics.iter().any(|ignored| match ignored.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => ignored == name || ignored == entry,
+    })
+}
+
+/// Adds the results of the recording rules that lack only ignored metrics, since their readers are blind for the same cause.
+fn add_recorded_metrics(mut ignored_metrics: Vec<String>, groups: &[Value]) -> Vec<String> {
+    let rules = groups.iter().flat_map(|group| list_items(&group["rules"]));
+    let mut recorders: Vec<(&str, Vec<String>)> = rules
+        .filter(|rule| rule["type"] == "recording")
+        .filter_map(|rule| Some((rule["name"].as_str()?, list_texts(&rule["missingMetrics"]))))
+        .filter(|(_, missing)| !missing.is_empty())
+        .collect();
+    while let Some(position) = recorders
+        .iter()
+        .position(|(_, missing)| missing.iter().all(|entry| is_ignored(entry, &ignored_metrics)))
+    {
+        ignored_metrics.push(recorders.swap_remove(position).0.to_owned());
+    }
+    ignored_metrics
 }
 
 fn list_items(array: &Value) -> &[Value] {
