@@ -19,7 +19,14 @@ const RIGHTS: [(&[&str], &[&str]); 10] = [
             "/norn.control.v1.Control/Status",
         ],
     ),
-    (&["scraper", "ruler"], &["/norn.ingest.v1.Ingest/Append", "/norn.store.v1.RecentSamples/Times"]),
+    (
+        &["scraper", "ruler"],
+        &[
+            "/norn.ingest.v1.Ingest/Append",
+            "/norn.scrape.v1.ScrapeProgress/Get",
+            "/norn.store.v1.RecentSamples/Times",
+        ],
+    ),
     (&["scraper"], &["/norn.scrape.v1.Scrape/Placements"]),
     (
         &["querier"],

@@ -33,6 +33,7 @@ use crate::notices::GroupNotices;
 use crate::query::LiveQueriers;
 use crate::recorder::GroupRecorder;
 use crate::schedule::GroupSchedule;
+use crate::scraper_wait::ScraperWait;
 use crate::senders::AlertSenders;
 use crate::status::{GroupStatus, SharedStatus};
 use crate::worker::{GroupWorker, TAKEOVERS_AT_ONCE_MAX, WorkerSignals};
@@ -56,6 +57,7 @@ pub(crate) struct WorkerPorts {
     pub(crate) alert_state: Arc<AlertStateCopy>,
     pub(crate) catch_up: Arc<CatchUpPorts>,
     pub(crate) arrivals: Arc<LateArrivals>,
+    pub(crate) scraper_wait: ScraperWait,
 }
 
 /// One worker for each rule group.
@@ -352,6 +354,7 @@ impl GroupWorkers {
                 self.ports.configured.clone(),
                 Arc::clone(&self.ports.arrivals),
             ),
+            scraper_wait: self.ports.scraper_wait.clone(),
             takeovers: Arc::clone(&self.takeovers),
             gaps: gaps.clone(),
             stopping: self.stopping.clone(),

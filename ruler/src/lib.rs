@@ -5,7 +5,7 @@
 //! live querier (`query`), results to the shards through the writing port. Each rule group is a lease, `ruler/<file>/<group>`,
 //! so that one ruler of the cluster evaluates it; which ruler follows from the group's name and the live rulers (`assignment`). The
 //! life of a group in one process is:
-//! 1. wait until the group is assigned to this ruler, and take its lease;
+//! 1. wait until the group is assigned to this ruler, and take its lease; after an outage, wait for the scrapers too (`scraper_wait`);
 //! 2. whenever the group is due (`schedule`), evaluate its rules, each only after the results that it may read are
 //!    stored (`group`, `inputs`); alerts are committed to the cluster's alert state before they are sent (`alerting`, `expand`,
 //!    `notices`, `senders`); commit the `progress`, show what was `missed`, `late_input` and `missing_metrics`, and `catch_up` if that is switched on;
@@ -59,6 +59,7 @@ mod role;
 mod rule_test;
 mod rules_service;
 mod schedule;
+mod scraper_wait;
 mod senders;
 mod status;
 mod uploads;

@@ -23,6 +23,7 @@ use crate::groups::{GroupWorkers, WorkerPorts};
 use crate::load::{ConfiguredGroups, NamedFile, load, parse_rules};
 use crate::metrics::RulerMetrics;
 use crate::rules_service::RulesService;
+use crate::scraper_wait::ScraperWait;
 use crate::senders::{AlertSenders, SendersMetrics};
 use crate::{AlertmanagerAccess, GroupStatus, RuleSyntax, RulerConfig, RulerError, checks, outage, uploads};
 
@@ -116,6 +117,7 @@ impl RulerRole {
             alert_state,
             catch_up: Arc::new(CatchUpPorts::new(appenders.late, initial_files.config.catch_up_max_age)),
             arrivals: Arc::default(),
+            scraper_wait: ScraperWait::default(),
             configured,
         };
         let groups = Arc::new(GroupWorkers::new(ports, initial_files.config.clone()));
@@ -154,6 +156,12 @@ impl RulerRole {
         let shutdown = self.context.shutdown();
         self.context.spawn("late input of rules", async move {
             shutdown.run_until_cancelled(groups.ports.arrivals.watch(&groups.ports.session)).await;
+            Ok::<(), RulerError>(())
+        });
+        let groups = Arc::clone(&self.groups);
+        let shutdown = self.context.shutdown();
+        self.context.spawn("wait for scrapers", async move {
+            shutdown.run_until_cancelled(groups.ports.scraper_wait.run(&groups.ports.session)).await;
             Ok::<(), RulerError>(())
         });
         if self.sources.includes_uploads {

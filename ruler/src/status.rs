@@ -161,6 +161,8 @@ const WARNINGS_MAX: usize = 5;
 const WARNING_BYTES_MAX: usize = 512;
 /// How long after it was due a group may be without any result before it counts as not evaluated.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
+/// A wait for the scrapers postpones that to this time at most. With the default `group_wait`, a person knows within three minutes.
+const STALLED_AFTER_WAIT_MAX: Duration = Duration::from_secs(140);
 
 /// What is wrong with a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -175,6 +177,8 @@ struct GroupProgress {
     status: GroupStatus,
     /// When a query was last answered, or this process was last not responsible for the group.
     answered_at: Instant,
+    /// How long the group has waited for the scrapers since then, or may still wait.
+    scraper_wait: Duration,
     /// The rules that have failed since the group is held here, and whether each lacked a result.
     failed: BTreeMap<usize, bool>,
     /// Whether all rules have been evaluated since the group is held here.
@@ -207,6 +211,7 @@ impl SharedStatus {
         Self(Arc::new(Mutex::new(GroupProgress {
             status,
             answered_at: Instant::now(),
+            scraper_wait: Duration::ZERO,
             failed: BTreeMap::new(),
             is_evaluated: false,
             blind_rules,
@@ -220,6 +225,7 @@ impl SharedStatus {
     pub(crate) fn set_held(&self, held: bool) {
         let mut progress = self.0.lock();
         progress.status.held = held;
+        progress.scraper_wait = Duration::ZERO;
         progress.failed.clear();
         progress.is_evaluated = false;
         for index in 0..progress.status.rules.len() {
@@ -256,6 +262,7 @@ impl SharedStatus {
         let mut progress = self.0.lock();
         if !is_unanswered {
             progress.answered_at = Instant::now();
+            progress.scraper_wait = Duration::ZERO;
         }
         match error {
             Some(_) => progress.failed.insert(index, is_unanswered),
@@ -326,6 +333,10 @@ impl SharedStatus {
         true
     }
 
+    pub(crate) fn note_scraper_wait(&self, duration: Duration) {
+        self.0.lock().scraper_wait = duration;
+    }
+
     /// Notes that this process need not evaluate the group now.
     pub(crate) fn reset_stall_timer(&self) {
         self.0.lock().answered_at = Instant::now();
@@ -340,11 +351,19 @@ impl SharedStatus {
     /// Returns what is wrong with a group that this process should evaluate.
     pub(crate) fn problem(&self, now: Instant) -> Option<GroupProblem> {
         let progress = self.0.lock();
-        let GroupProgress { status, answered_at, failed, .. } = &*progress;
+        let GroupProgress { status, answered_at, scraper_wait, failed, .. } = &*progress;
         let location = || format!("group {:?} of {}", status.name, status.file);
         let first_failed = failed.keys().next().map(|index| &status.rules[*index]);
-        if now.saturating_duration_since(*answered_at) > status.interval + STALLED_AFTER {
-            let otherwise = if status.held { "its queries hang" } else { "no ruler can take it" };
+        let usual_limit = status.interval + STALLED_AFTER;
+        let limit = usual_limit.max(STALLED_AFTER_WAIT_MAX.min(usual_limit + *scraper_wait));
+        if now.saturating_duration_since(*answered_at) > limit {
+            let otherwise = if *scraper_wait >= STALLED_AFTER {
+                "it has waited for scrapers that are behind"
+            } else if status.held {
+                "its queries hang"
+            } else {
+                "no ruler can take it"
+            };
             let reason = first_failed.map_or(otherwise, |rule| &rule.last_error);
             return Some(GroupProblem::Stalled(format!("{}: {reason}", location())));
         }
@@ -387,6 +406,10 @@ mod tests {
             Some(GroupProblem::Stalled("group \"g\" of r.yml: no ruler can take it".to_owned()))
         );
         status.set_held(true);
+        status.note_scraper_wait(Duration::from_secs(120));
+        assert_eq!(after(91), None);
+        assert!(matches!(after(141), Some(GroupProblem::Stalled(text)) if text.contains("scrapers")));
+        status.note_scraper_wait(Duration::ZERO);
         fail(1);
         assert_eq!(
             after(0),

@@ -8,4 +8,5 @@ mod evaluation;
 mod loading;
 mod ownership;
 mod runs;
+mod scraper_wait;
 mod support;

@@ -24,6 +24,7 @@ use crate::missing_metrics::MetricCheck;
 use crate::notices::HeldNotices;
 use crate::progress::GroupProgress;
 use crate::schedule::GroupSchedule;
+use crate::scraper_wait::ScraperWait;
 
 /// How long a free group is left to the ruler that should have it: a heartbeat and an election.
 pub(crate) const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);
@@ -44,6 +45,7 @@ pub(crate) struct GroupWorker {
     pub(crate) catch_up: GroupCatchUp,
     pub(crate) late_input: LateInput,
     pub(crate) metric_check: MetricCheck,
+    pub(crate) scraper_wait: ScraperWait,
     pub(crate) takeovers: Arc<Semaphore>,
     pub(crate) gaps: DataGaps,
     /// The process is about to stop: the group is handed over after the evaluation that is under way.
@@ -270,6 +272,7 @@ impl GroupWorker {
 
     /// Evaluates the group whenever it is due, until it is lost, or handed over between two evaluations.
     async fn follow_schedule(&mut self, held: &GroupLease, progress: &mut GroupProgress) {
+        let mut wait = self.scraper_wait.for_group(&self.evaluator, self.schedule, progress.next_ms());
         loop {
             let (eval_ms, skipped) = tokio::select! {
                 // A slow group is always due, and must leave nevertheless.
@@ -283,7 +286,7 @@ impl GroupWorker {
                     }
                     return;
                 }
-                due = wait_until_due(self.schedule, progress.next_ms()) => due,
+                due = async { wait_until_due(self.schedule, wait.postpone(progress.next_ms()).await).await } => due,
             };
             if let Err(GroupLost) = self.evaluate(held, progress, eval_ms, skipped).await {
                 return;

@@ -35,10 +35,16 @@ pub(crate) async fn run(
     shutdown: CancellationToken,
 ) -> Result<(), std::convert::Infallible> {
     let mut maker = ListMaker::default();
+    // The channel is closed if no resources are followed.
+    let mut has_all_jobs = operator.has_changed().is_err();
     loop {
         let mut now: Vec<Arc<ScrapeConfig>> = jobs.borrow_and_update().to_vec();
         let own: HashSet<String> = now.iter().map(|job| job.job_name.clone()).collect();
-        let others = operator.borrow_and_update().clone();
+        let others = {
+            let latest = operator.borrow_and_update();
+            has_all_jobs |= latest.has_changed();
+            latest.clone()
+        };
         now.extend(others.iter().filter(|job| !own.contains(&job.job_name)).cloned());
         let wanted: HashSet<&discovery::DiscoveryConfig> =
             now.iter().flat_map(|job| &job.discoveries).collect();
@@ -46,13 +52,16 @@ pub(crate) async fn run(
         // Read before the targets, so that a job never counts as discovered without them.
         let health = health_of_jobs(&now, &discoveries, &targets.borrow().health);
         let list = maker.make(&now, |discovery| discoveries.found(discovery));
-        targets.send_replace(Arc::new(TargetList { health, ..list }));
+        targets.send_replace(Arc::new(TargetList { health, has_all_jobs, ..list }));
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),
             () = discoveries.changed() => {}
             // Targets may still change after the sender of the jobs is gone.
             Ok(()) = jobs.changed() => continue,
-            Ok(()) = operator.changed() => continue,
+            Ok(()) = operator.changed() => {
+                has_all_jobs = true;
+                continue;
+            }
         }
         tokio::select! {
             () = shutdown.cancelled() => return Ok(()),

@@ -24,7 +24,7 @@ use crate::collect::markers;
 use crate::held_scrapes::{self, FinishedScrape};
 use crate::role::ScraperShared;
 use crate::schedule::ScrapeSchedule;
-use crate::status::TargetStatus;
+use crate::status::{ScrapeReport, TargetStatus};
 use crate::target::ScrapeTarget;
 
 /// How many listed series may wait for their markers. A lookup that waits counts as one.
@@ -289,7 +289,10 @@ fn write_markers(
     let data = AppendData { samples: markers(series, time_ms).collect(), ..AppendData::default() };
     // They get a status of their own, so that their outcome does not replace that of the target's last scrape.
     let status = Arc::new(TargetStatus::new(target.clone()));
-    held_scrapes::submit(shared, FinishedScrape { status, data, membership: None });
+    held_scrapes::submit(
+        shared,
+        FinishedScrape { report: ScrapeReport::new(status), data, membership: None },
+    );
 }
 
 fn note_failure(shared: &ScraperShared, target: &ScrapeTarget, reason: &str) {

@@ -21,7 +21,7 @@ use crate::collect::remote_items;
 use crate::metrics::DropReason;
 use crate::ownership::TargetOwnership;
 use crate::role::ScraperShared;
-use crate::status::TargetStatus;
+use crate::status::ScrapeReport;
 use crate::tenants::mark_owner;
 
 /// How often the membership is checked while scrapes are held.
@@ -29,7 +29,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The samples of one scrape, or the staleness markers of one target.
 pub(crate) struct FinishedScrape {
-    pub(crate) status: Arc<TargetStatus>,
+    pub(crate) report: ScrapeReport,
     pub(crate) data: AppendData,
     /// The membership under which the target was scraped. `None` for markers, which need none: the shards skip those that another scraper
     /// has overtaken. They queue here only to stay behind the samples that they end.
@@ -127,7 +127,8 @@ fn decide_outcome(shared: &ScraperShared, scrape: &FinishedScrape, since: Instan
     };
     // A scraper that joined meanwhile may have taken the target, although this membership never ended.
     let is_own = scrape.membership == Some(membership)
-        && TargetOwnership::new(Some(membership), &shared.session.state()).owns(&scrape.status.target);
+        && TargetOwnership::new(Some(membership), &shared.session.state())
+            .owns(&scrape.report.status().target);
     Some(if is_own { HeldOutcome::Confirmed } else { HeldOutcome::Fenced })
 }
 
@@ -144,22 +145,22 @@ fn settle(shared: &ScraperShared, scrape: FinishedScrape, outcome: HeldOutcome) 
             (reason.as_str(), "the control group has not renewed this scraper's membership")
         }
     };
-    scrape.status.note_lost();
-    shared
-        .buffer
-        .log_lost(reason, samples as u64, || format!("target {}: {cause}", scrape.status.target.url));
+    scrape.report.note_dropped();
+    shared.buffer.log_lost(reason, samples as u64, || {
+        format!("target {}: {cause}", scrape.report.status().target.url)
+    });
 }
 
 /// Passes a scrape on to other systems, and to the shards.
 fn pass_on(shared: &ScraperShared, scrape: FinishedScrape) {
-    let FinishedScrape { status, mut data, .. } = scrape;
+    let FinishedScrape { report, mut data, .. } = scrape;
     shared.remotes.push(|| remote_items(&data), &data.metadata);
     if let Some(tenants) = &shared.tenants
         && shared.session.state().level >= ClusterLevel::OWNER_MARKS
     {
-        mark_owner(&mut data, &status.target, &tenants.borrow());
+        mark_owner(&mut data, &report.status().target, &tenants.borrow());
     }
     if shared.stores_samples {
-        shared.buffer.push(&status, data);
+        shared.buffer.push(report, data);
     }
 }

@@ -7,11 +7,11 @@
 //! 1. `discovery` follows the jobs and discovered targets; `target_list` builds the list of targets, relabelled
 //!    (`populate`).
 //! 2. The `reconciler` compares the targets owned by this process (`ownership`) with those being scraped, and starts
-//!    and ends loops. While the membership has lapsed, their scrapes are held (`held_scrapes`), and when it ends they pause.
+//!    and ends loops, so that no scrape is missed (`hand_over`). While the membership has lapsed, their scrapes are held (`held_scrapes`), and when it ends they pause.
 //! 3. A loop (`target_loop`) requests the metrics once per interval (`fetch`), converts them to samples (`collect`,
 //!    `reading`) with the state of earlier scrapes (`series_cache`, `families`), and pushes them to the `write_buffer`,
 //!    which appends them in order, together with those of other targets, and waits during elections within limits.
-//!    Other systems get the same samples (`remote_write_client`).
+//!    Other systems get the same samples (`remote_write_client`). Rulers ask how far that has come (`progress`).
 //! 4. Series that disappear get a staleness marker; so do all series of a target that fails. Those of a removed target
 //!    wait for a successor, and a scraper that takes a target over ends what vanished meanwhile (`endings`, `waiting_series`,
 //!    `removed_targets`).
@@ -31,6 +31,7 @@ mod error;
 mod failure_log;
 mod families;
 mod fetch;
+mod hand_over;
 mod held_scrapes;
 mod job_reports;
 mod labelling;
@@ -38,6 +39,7 @@ mod metrics;
 mod ownership;
 mod placement;
 mod populate;
+mod progress;
 mod reading;
 mod reconciler;
 mod removed_targets;

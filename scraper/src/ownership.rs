@@ -7,11 +7,10 @@
 //! scraper has joined with one: a scraper that cannot know the zones of targets, or must not use them, joins without.
 //!
 //! Each scraper decides by its own copy of the state, and copies lag by different amounts. A scraper that leaves has stopped
-//! before the others hear of it. One that takes targets from scrapers that still run waits first.
+//! before the others hear of it. One that takes targets from scrapers that still run waits first (`hand_over`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster::{
     ClusterLevel, ControlState, DiscoveredJobs, MemberRole, ScrapeJobKey, TargetCounts, rendezvous,
@@ -22,8 +21,6 @@ use session::LiveMembership;
 use crate::populate::DiscardedTarget;
 use crate::target::ScrapeTarget;
 
-/// Time for running scrapers to hear that a target has moved. If it is due during this time, it misses that scrape.
-pub(crate) const HAND_OVER_WAIT: Duration = Duration::from_secs(2);
 /// A zone's scrapers keep this many percent of an even share of all targets, and at least [`KEPT_TARGETS_MIN`] each.
 const LOAD_PERCENT_MAX: u64 = 150;
 const KEPT_TARGETS_MIN: u64 = 100;
@@ -113,10 +110,9 @@ impl TargetOwnership {
         self.uses_zones() && self.own_node() == self.live.first().copied()
     }
 
-    /// Returns how long to wait before the first scrape, when this ownership follows `before`.
-    pub(crate) fn hand_over_wait(&self, before: &Self) -> Duration {
-        let has_joined = self.own.is_some() && self.own != before.own;
-        if has_joined && self.live.len() > 1 { HAND_OVER_WAIT } else { Duration::ZERO }
+    /// Returns whether this scraper has joined others, when this ownership follows `before`.
+    pub(crate) fn has_joined_others(&self, before: &Self) -> bool {
+        self.own.is_some() && self.own != before.own && self.live.len() > 1
     }
 
     /// Returns whether a node is another scraper that still runs.
@@ -307,10 +303,10 @@ mod tests {
     #[test]
     fn only_a_scraper_that_joins_others_waits() {
         let outside = TargetOwnership::default();
-        assert_eq!(ownership(3, &[3, 5]).hand_over_wait(&outside), HAND_OVER_WAIT);
-        assert_eq!(ownership(3, &[3]).hand_over_wait(&outside), Duration::ZERO, "it is alone");
-        assert_eq!(ownership(3, &[3, 9]).hand_over_wait(&ownership(3, &[3, 5, 9])), Duration::ZERO, "5 left");
-        assert_eq!(ownership(3, &[3, 5]).hand_over_wait(&ownership(3, &[3])), Duration::ZERO, "5 joined");
+        assert!(ownership(3, &[3, 5]).has_joined_others(&outside));
+        assert!(!ownership(3, &[3]).has_joined_others(&outside), "it is alone");
+        assert!(!ownership(3, &[3, 9]).has_joined_others(&ownership(3, &[3, 5, 9])), "5 left");
+        assert!(!ownership(3, &[3, 5]).has_joined_others(&ownership(3, &[3])), "5 joined");
     }
 
     #[test]

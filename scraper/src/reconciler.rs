@@ -9,7 +9,7 @@
 //! time would otherwise have to read and send all labels again, and lose it again.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -24,8 +24,9 @@ use tracing::{error, info};
 
 use crate::admission::admit;
 use crate::endings::{self, OpenSeries};
+use crate::hand_over::{HandOverWaits, MoveCause};
 use crate::held_scrapes;
-use crate::ownership::{HAND_OVER_WAIT, TargetOwnership};
+use crate::ownership::TargetOwnership;
 use crate::removed_targets::RemovedTargets;
 use crate::role::ScraperShared;
 use crate::status::{ReportedTargets, StatusBoard, TargetStatus};
@@ -41,10 +42,10 @@ const DISCOVERY_WAIT_MAX: Duration = Duration::from_secs(600);
 const ADMISSION_RETRY: Duration = Duration::from_secs(5);
 
 /// The membership under which loops may scrape, and from when: the previous owners of their targets may still do so until then.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct ScrapeClearance {
     pub(crate) membership: LiveMembership,
-    pub(crate) from: Instant,
+    pub(crate) released: CancellationToken,
 }
 
 /// Starts and ends the loops of targets.
@@ -65,8 +66,9 @@ pub(crate) struct LoopReconciler {
     carried_out: ScrapePlan,
     /// Until when readiness waits for discovery; `None` once that has caught up.
     discovery_deadline: Option<Instant>,
-    /// No loop scrapes before this time, since the previous owner of its target may still do so.
-    scrapes_from: Instant,
+    waits: HandOverWaits,
+    /// See [`ReportedTargets::handed_over`].
+    handed_over: Vec<Weak<TargetStatus>>,
 }
 
 type ScrapePlan = (TargetOwnership, Arc<TargetList>);
@@ -88,6 +90,7 @@ impl LoopReconciler {
     ) -> Self {
         Self {
             gate: context.gate("scraper membership"),
+            waits: HandOverWaits::new(shared.session.clone()),
             shared,
             board,
             targets,
@@ -99,7 +102,7 @@ impl LoopReconciler {
             seen: None,
             carried_out: ScrapePlan::default(),
             discovery_deadline: Some(Instant::now() + DISCOVERY_WAIT_MAX),
-            scrapes_from: Instant::now(),
+            handed_over: Vec::new(),
         }
     }
 
@@ -152,14 +155,15 @@ impl LoopReconciler {
         }
         if self.seen.as_ref().is_some_and(|(owned, list)| *owned == ownership && Arc::ptr_eq(list, &targets))
         {
-            return;
+            return self.board.set_state_version(state.version);
         }
         if let Some(membership) = ownership.settled_membership() {
-            self.carry_out(&ownership, &targets, membership);
+            self.carry_out(&ownership, &targets, membership, state.version);
         } else if !self.running.is_empty() {
             info!(targets = self.running.len(), "scraping paused");
         }
         self.show(&ownership, &targets);
+        self.board.set_state_version(state.version);
         self.shared.metrics.zone_aware.set(ownership.uses_zones().into());
         self.seen = Some((ownership, targets));
     }
@@ -169,14 +173,19 @@ impl LoopReconciler {
         ownership: &TargetOwnership,
         targets: &Arc<TargetList>,
         membership: LiveMembership,
+        state_version: u64,
     ) {
         let (before, targets_before) =
             std::mem::replace(&mut self.carried_out, (ownership.clone(), targets.clone()));
-        self.scrapes_from = self.scrapes_from.max(Instant::now() + ownership.hand_over_wait(&before));
-        *self.shared.clearance.lock() = Some(ScrapeClearance { membership, from: self.scrapes_from });
+        let cause =
+            if *ownership == before { MoveCause::TargetList } else { MoveCause::ControlState(state_version) };
+        if ownership.has_joined_others(&before) {
+            self.waits.note_join(cause);
+        }
+        *self.shared.clearance.lock() = Some(ScrapeClearance { membership, released: self.waits.joined() });
         let replaced = self.end_superfluous(ownership, targets);
         let of_peers = owned_by_live_peers([&targets_before, targets], &before, ownership);
-        self.start_missing(ownership, targets, replaced, &of_peers);
+        self.start_missing(ownership, targets, replaced, &of_peers, cause);
         self.removed.update(&targets_before.targets, &targets.targets, TimestampMs::now());
         if *ownership != before {
             // Their former owner may have left before it ended their series.
@@ -227,6 +236,7 @@ impl LoopReconciler {
             .map(|(identity, _)| *identity)
             .collect();
         let mut replaced = ReplacedLoops::new();
+        self.handed_over.retain(|status| status.strong_count() > 0);
         for identity in superfluous {
             let Some(running) = self.running.remove(&identity) else { continue };
             let end = if !known.contains_key(&identity) {
@@ -236,6 +246,7 @@ impl LoopReconciler {
                 replaced.insert(identity, receiver);
                 LoopEnd::Replaced(sender)
             } else {
+                self.handed_over.push(Arc::downgrade(&running.status));
                 LoopEnd::HandedOver
             };
             // The loop may have ended by itself.
@@ -250,8 +261,9 @@ impl LoopReconciler {
         targets: &TargetList,
         mut replaced: ReplacedLoops,
         of_peers: &HashSet<u64>,
+        cause: MoveCause,
     ) {
-        let handed_over = self.scrapes_from.max(Instant::now() + HAND_OVER_WAIT);
+        let mut wait_for_peers = None;
         // A target may have begun to wait just now, while a peer still scrapes it.
         let waited: HashSet<u64> = self.waiting.drain(..).map(|status| status.target.identity).collect();
         let mut statuses = Vec::new();
@@ -274,17 +286,13 @@ impl LoopReconciler {
             let identity = status.target.identity;
             let (end, ended) = oneshot::channel();
             let former = replaced.remove(&identity);
-            self.loops.spawn(target_loop::run(
-                self.shared.clone(),
-                status.clone(),
-                if of_peers.contains(&identity) || waited.contains(&identity) {
-                    handed_over
-                } else {
-                    self.scrapes_from
-                },
-                former,
-                ended,
-            ));
+            status.progress.lock().is_unknown = former.is_none();
+            let released = if of_peers.contains(&identity) || waited.contains(&identity) {
+                wait_for_peers.get_or_insert_with(|| self.waits.begin(cause)).clone()
+            } else {
+                self.waits.joined()
+            };
+            self.loops.spawn(target_loop::run(self.shared.clone(), status.clone(), released, former, ended));
             self.running.insert(identity, RunningLoop { end, status });
         }
     }
@@ -295,7 +303,12 @@ impl LoopReconciler {
         let statuses = self.running.values().map(|running| &running.status).chain(&self.waiting);
         let statuses: Vec<_> = statuses.filter(|status| ownership.owns(&status.target)).collect();
         let active = statuses.iter().map(|status| (status.target.identity, Arc::clone(status)));
-        self.board.show(ReportedTargets { active: active.collect(), dropped: dropped.cloned().collect() });
+        self.board.show(ReportedTargets {
+            active: active.collect(),
+            dropped: dropped.cloned().collect(),
+            handed_over: self.handed_over.clone(),
+            is_complete: ownership.settled_membership().is_some() && !awaits_discovery(ownership, targets),
+        });
         let mut owned: HashMap<&str, usize> = HashMap::new();
         for status in statuses {
             *owned.entry(&status.target.job.job_name).or_default() += 1;
@@ -306,6 +319,14 @@ impl LoopReconciler {
             self.shared.metrics.set_targets(&job.job_name, *discovered, owned);
         }
     }
+}
+
+/// Returns whether jobs or targets are still to come. A discovery that fails may never deliver, and one that another scraper has finished is
+/// not needed here.
+fn awaits_discovery(ownership: &TargetOwnership, targets: &TargetList) -> bool {
+    let mut searching =
+        targets.health.iter().filter(|(_, health)| health.missing_sources > 0 && !health.is_failing);
+    !targets.has_all_jobs || searching.any(|(job, health)| !ownership.is_behind(job, health.missing_sources))
 }
 
 /// Returns the targets whose former owners still run, and so may still scrape them. A peer may have known a target before this scraper did, so

@@ -11,6 +11,7 @@ use discovery::{DiscoverySet, ScrapeConfig};
 use http_client::StreamDialer;
 use operator::{OperatorFollower, OperatorJobs};
 use parking_lot::Mutex;
+use proto::scrape::scrape_progress_server::ScrapeProgressServer;
 use proto::scrape::scrape_server::ScrapeServer;
 use remote_write_client::RemoteReceivers;
 use service::{BlockingLimit, ServiceContext};
@@ -19,13 +20,16 @@ use storage::MemoryPool;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
+use tracing::warn;
 use writer::ShardWriter;
 
 use crate::discovery as follow;
 use crate::endings::{LOOKUPS_AT_ONCE_MAX, WAITING_SERIES_MAX};
 use crate::failure_log::FailureLogs;
+use crate::hand_over::MAKE_UPS_AT_ONCE_MAX;
 use crate::held_scrapes::{self, HeldScrapes};
 use crate::metrics::ScraperMetrics;
+use crate::progress::ProgressService;
 use crate::reconciler::{LoopReconciler, ScrapeClearance};
 use crate::scrape_service::{LISTINGS_MAX, ScrapeService};
 use crate::series_room::SeriesRoom;
@@ -35,6 +39,9 @@ use crate::unscraped::UnscrapedCheck;
 use crate::waiting_series::WaitingSeries;
 use crate::write_buffer::WriteBuffer;
 use crate::{ScraperConfig, ScraperError, job_reports, zone_counts};
+
+/// How long a scraper that stops waits for its last scrapes to be parsed and stored.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Shared by the loops of all targets.
 pub(crate) struct ScraperShared {
@@ -68,6 +75,8 @@ pub(crate) struct ScraperShared {
     pub(crate) clearance: Mutex<Option<ScrapeClearance>>,
     /// Limits the concurrent lookups of series that other scrapers left open.
     pub(crate) lookups: Semaphore,
+    /// Limits the work for scrapes that were missed in a hand-over.
+    pub(crate) make_ups: Arc<Semaphore>,
     pub(crate) endings_log: LossLog,
     pub(crate) failures: FailureLogs,
     pub(crate) tenants: FollowedTenants,
@@ -87,6 +96,10 @@ pub struct Scraper {
     clusters: KubernetesClusters,
     unscraped_alarm_delay: Duration,
     listed_bytes_max: usize,
+    /// Ends the loops.
+    stopping: CancellationToken,
+    /// Cancelled once the write buffer has ended, after the loops.
+    stopped: CancellationToken,
 }
 
 impl Scraper {
@@ -132,6 +145,7 @@ impl Scraper {
             waiting_series: WaitingSeries::default(),
             clearance: Mutex::default(),
             lookups: Semaphore::new(LOOKUPS_AT_ONCE_MAX),
+            make_ups: Arc::new(Semaphore::new(MAKE_UPS_AT_ONCE_MAX)),
             endings_log: LossLog::default(),
             failures: FailureLogs::default(),
             tenants: config.tenants.clone(),
@@ -150,6 +164,8 @@ impl Scraper {
             clusters: config.clusters,
             unscraped_alarm_delay: config.unscraped_alarm_delay,
             listed_bytes_max: config.listed_bytes_max,
+            stopping: context.shutdown().child_token(),
+            stopped: CancellationToken::new(),
         })
     }
 
@@ -160,7 +176,7 @@ impl Scraper {
         self.global.send_replace(Arc::new(global));
     }
 
-    /// Returns the gRPC service for the status of targets.
+    /// Returns the gRPC services for the status of targets and their progress.
     pub fn grpc_routes(&self) -> Option<Routes> {
         let name = self.shared.session.config().name.clone();
         let service = ScrapeService {
@@ -171,7 +187,8 @@ impl Scraper {
             memory: Arc::clone(&self.shared.memory),
             listings: Arc::new(BlockingLimit::new(LISTINGS_MAX)),
         };
-        Some(Routes::new(ScrapeServer::new(service)))
+        let progress = ProgressService { session: self.shared.session.clone(), board: self.board.clone() };
+        Some(Routes::new(ScrapeServer::new(service)).add_service(ScrapeProgressServer::new(progress)))
     }
 
     /// Spawns the workers. Keep the scraper: dropping it ends them.
@@ -182,6 +199,9 @@ impl Scraper {
         if let Some(operator) = self.operator.clone() {
             let following = Box::pin(operator.run(self.global.subscribe(), operator_jobs));
             self.spawn_until_shutdown("operator's resources", following);
+        } else {
+            // Discovery would otherwise wait for these jobs.
+            drop(operator_jobs);
         }
         let discoveries = DiscoverySet::new(self.clusters.clone());
         let list = follow::run(discoveries, jobs, others, self.targets.clone(), self.context.shutdown());
@@ -200,12 +220,25 @@ impl Scraper {
             &self.context,
         );
         let loops_ended = CancellationToken::new();
-        self.context.spawn("write buffer", self.shared.buffer.clone().run(loops_ended.clone()));
-        let loops = reconciler.run(self.context.shutdown());
+        let appends = self.shared.buffer.clone().run(loops_ended.clone());
+        let stopped = self.stopped.clone().drop_guard();
+        self.context.spawn("write buffer", async move {
+            let _ends = stopped;
+            appends.await
+        });
+        let loops = reconciler.run(self.stopping.clone());
         self.context.spawn("scraper", async move {
             let _ends = loops_ended.drop_guard();
             loops.await
         });
+    }
+
+    /// Ends all scraping and stores the finished scrapes, within a few seconds. Call it before the writer and the session stop.
+    pub async fn hand_over(&self) {
+        self.stopping.cancel();
+        if tokio::time::timeout(HAND_OVER_TIMEOUT, self.stopped.cancelled()).await.is_err() {
+            warn!("stopping before all scrapes are stored");
+        }
     }
 
     fn spawn_until_shutdown(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {

@@ -6,6 +6,8 @@ use model::TimestampMs;
 
 /// Maximum delay of a scrape that still gets the planned timestamp, which compresses better.
 const TOLERANCE_MS_MAX: u64 = 2;
+/// How long before its planned time a scrape may have begun.
+const EARLY_MS_MAX: u64 = 50;
 
 /// The schedule of one target.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +32,14 @@ impl ScrapeSchedule {
     /// Returns the last planned time up to `time_ms`.
     pub(crate) fn planned_before(&self, time_ms: TimestampMs) -> TimestampMs {
         self.next_after(time_ms).saturating_sub(i64::try_from(self.interval_ms).unwrap_or(i64::MAX))
+    }
+
+    /// Returns how many planned times have come since the scrape with this timestamp.
+    pub(crate) fn count_since(&self, scrape_ms: TimestampMs, now_ms: TimestampMs) -> u64 {
+        // A timer may run ahead of the wall clock, and begin a scrape just before its planned time.
+        let early_ms = EARLY_MS_MAX.min(self.interval_ms / 10) as i64;
+        let scraped_ms = self.planned_before(scrape_ms.saturating_add(early_ms));
+        u64::try_from(now_ms.ms_since(scraped_ms)).unwrap_or(0) / self.interval_ms
     }
 
     /// Returns the planned time after the given one; starts again if the clock was set back.
@@ -87,6 +97,20 @@ mod tests {
             TimestampMs(15_000),
             "the clock was set back"
         );
+    }
+
+    #[test]
+    fn the_planned_times_since_a_scrape_are_counted() {
+        let schedule = ScrapeSchedule::new(15_000, 0);
+        for (scrape, now, count) in [
+            (15_000, 29_999, 0),
+            (14_990, 29_999, 0),
+            (17_000, 30_000, 1),
+            (15_000, 46_000, 2),
+            (30_000, 29_000, 0),
+        ] {
+            assert_eq!(schedule.count_since(TimestampMs(scrape), TimestampMs(now)), count, "{scrape} {now}");
+        }
     }
 
     #[test]

@@ -1,15 +1,17 @@
 //! The status of targets: written by the loops, read by the gRPC service.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
 use storage::MemoryReservation;
+use tokio::time::Instant;
 
 use crate::families::KnownFamilies;
 use crate::populate::{DiscardedTarget, before_relabeling};
+use crate::progress::TargetProgress;
 use crate::target::{ScrapeTarget, TargetOrigin};
 
 /// Health of a target.
@@ -58,6 +60,7 @@ pub(crate) struct TargetStatus {
     metadata: Mutex<KnownFamilies>,
     /// Whether something of the target was dropped since [`Self::take_lost`].
     lost: AtomicBool,
+    pub(crate) progress: Mutex<TargetProgress>,
     /// Whether it has no loop, for lack of memory.
     pub(crate) is_waiting: bool,
     /// Held until the first scrape. From then on the target counts by the allocator's figure.
@@ -74,6 +77,7 @@ impl TargetStatus {
             limit: Mutex::default(),
             metadata: Mutex::default(),
             lost: AtomicBool::new(false),
+            progress: Mutex::default(),
             is_waiting: false,
             reservation: Mutex::default(),
         }
@@ -134,15 +138,24 @@ impl TargetStatus {
     }
 }
 
-/// Collects the shards' responses for one scrape. The target's status shows them once the last part is done.
+/// Goes with a finished scrape, and collects the shards' responses. The target's status shows them once the last part is done.
 pub(crate) struct ScrapeReport {
     status: Arc<TargetStatus>,
+    finished: Instant,
     limit: Mutex<Option<String>>,
 }
 
 impl ScrapeReport {
     pub(crate) fn new(status: Arc<TargetStatus>) -> Self {
-        Self { status, limit: Mutex::default() }
+        let finished = Instant::now();
+        status.progress.lock().note_finished(finished);
+        Self { status, finished, limit: Mutex::default() }
+    }
+
+    /// Notes that samples were dropped before the shards could decide about them.
+    pub(crate) fn note_dropped(&self) {
+        self.status.note_lost();
+        self.status.progress.lock().note_missed(self.finished);
     }
 
     pub(crate) fn status(&self) -> &TargetStatus {
@@ -158,6 +171,7 @@ impl ScrapeReport {
 impl Drop for ScrapeReport {
     fn drop(&mut self) {
         self.status.set_limit(self.limit.get_mut().take());
+        self.status.progress.lock().note_settled(self.finished);
     }
 }
 
@@ -165,6 +179,8 @@ impl Drop for ScrapeReport {
 #[derive(Default)]
 pub(crate) struct StatusBoard {
     targets: Mutex<Arc<ReportedTargets>>,
+    /// The version of the control state that the targets follow.
+    state_version: AtomicU64,
 }
 
 /// Targets to report; active ones by identity.
@@ -172,6 +188,10 @@ pub(crate) struct StatusBoard {
 pub(crate) struct ReportedTargets {
     pub(crate) active: BTreeMap<u64, Arc<TargetStatus>>,
     pub(crate) dropped: Vec<DiscardedTarget>,
+    /// The targets that went to other scrapers. Each status lives as long as its loop, or a scrape that is not stored yet.
+    pub(crate) handed_over: Vec<Weak<TargetStatus>>,
+    /// Whether the scraper knows its share, and waits for no first result of discovery.
+    pub(crate) is_complete: bool,
 }
 
 impl StatusBoard {
@@ -192,5 +212,13 @@ impl StatusBoard {
 
     pub(crate) fn show(&self, displayed: ReportedTargets) {
         *self.targets.lock() = Arc::new(displayed);
+    }
+
+    pub(crate) fn state_version(&self) -> u64 {
+        self.state_version.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_state_version(&self, version: u64) {
+        self.state_version.store(version, Ordering::Release);
     }
 }

@@ -23,6 +23,8 @@ pub(crate) struct TargetList {
     pub(crate) jobs: Vec<(Arc<ScrapeConfig>, usize)>,
     /// How the discovery of each job goes, by its name.
     pub(crate) health: BTreeMap<String, JobHealth>,
+    /// Whether the configuration and the operator's resources have been read.
+    pub(crate) has_all_jobs: bool,
 }
 
 /// Creates lists, and keeps the targets of unchanged groups.

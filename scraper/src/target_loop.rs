@@ -1,6 +1,6 @@
 //! Scrapes one target as long as this process owns it.
 //!
-//! Until the reconciler ends it, the loop repeats these steps:
+//! A loop may begin by making up for a scrape that was missed in the `hand_over`. Until the reconciler ends it, the loop repeats these steps:
 //!
 //! 1. Wait for the next planned time, and check that this process still owns the target. Between two memberships it owns none, so
 //!    the loop skips its scrapes, but keeps its series.
@@ -19,6 +19,7 @@ use std::time::Instant;
 use model::TimestampMs;
 use session::LiveMembership;
 use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span, debug, field, info_span};
 use writer::AppendData;
 
@@ -26,13 +27,14 @@ use crate::ScraperError;
 use crate::collect::{ScrapeCounts, TargetMemory, collect, markers};
 use crate::endings::{self, OpenSeries};
 use crate::fetch::{ScrapeResponse, TargetClient};
+use crate::hand_over::find_missed_scrape;
 use crate::held_scrapes::{self, FinishedScrape};
 use crate::metrics::DropReason;
 use crate::ownership::TargetOwnership;
 use crate::report::ReportSeries;
 use crate::role::ScraperShared;
 use crate::schedule::ScrapeSchedule;
-use crate::status::{LastScrape, TargetHealth, TargetStatus};
+use crate::status::{LastScrape, ScrapeReport, TargetHealth, TargetStatus};
 use crate::target::ScrapeTarget;
 
 /// Why a loop ends.
@@ -60,12 +62,12 @@ struct TargetLoop {
     scraped_under: Option<LiveMembership>,
 }
 
-/// Scrapes from `scrapes_from` on until it is signalled to end. A dropped sender counts as a hand-over. `replaced` brings the series of the
+/// Scrapes once the target is `released`, until it is signalled to end. A dropped sender counts as a hand-over. `replaced` brings the series of the
 /// loop that this one replaces.
 pub(crate) async fn run(
     shared: Arc<ScraperShared>,
     status: Arc<TargetStatus>,
-    scrapes_from: tokio::time::Instant,
+    released: CancellationToken,
     replaced: Option<oneshot::Receiver<OpenSeries>>,
     mut end: oneshot::Receiver<LoopEnd>,
 ) {
@@ -87,7 +89,7 @@ pub(crate) async fn run(
     let reason = tokio::select! {
         biased;
         reason = &mut end => reason.ok(),
-        () = tokio::time::sleep_until(scrapes_from) => target_loop.scrape_until(end).await,
+        () = released.cancelled() => target_loop.scrape_until(end).await,
     };
     match reason.unwrap_or(LoopEnd::HandedOver) {
         LoopEnd::HandedOver => {}
@@ -108,13 +110,30 @@ impl TargetLoop {
         let target = self.status.target.clone();
         let schedule = ScrapeSchedule::new(target.interval_ms, target.identity);
         let mut planned_ms = schedule.next_after(TimestampMs::now());
+        let mut make_up = None;
+        if self.status.progress.lock().is_unknown {
+            // Boxed, so that no loop keeps the memory of a call.
+            let lookup = Box::pin(find_missed_scrape(&self.shared, &self.status, schedule));
+            make_up = tokio::select! {
+                biased;
+                reason = &mut end => return reason.ok(),
+                () = tokio::time::sleep(schedule.wait(planned_ms, TimestampMs::now())) => None,
+                permit = lookup => permit,
+            };
+            self.status.progress.lock().is_unknown = false;
+        }
+        if make_up.is_some() {
+            planned_ms = schedule.planned_before(TimestampMs::now());
+        }
         loop {
+            let _permit = make_up.take();
             tokio::select! {
                 biased;
                 reason = &mut end => return reason.ok(),
                 () = tokio::time::sleep(schedule.wait(planned_ms, TimestampMs::now())) => {}
             }
             let Some(membership) = self.right_to_scrape(&target) else {
+                self.status.progress.lock().note_missed(tokio::time::Instant::now());
                 planned_ms = schedule.following(planned_ms, TimestampMs::now());
                 continue;
             };
@@ -133,6 +152,7 @@ impl TargetLoop {
                 self.process_response(response, &target, time_ms, started).instrument(span).await;
             } else {
                 self.shared.metrics.fenced.inc();
+                self.status.progress.lock().note_missed(tokio::time::Instant::now());
             }
             planned_ms = schedule.following(planned_ms, TimestampMs::now());
         }
@@ -148,9 +168,8 @@ impl TargetLoop {
             self.shared.metrics.fenced.inc();
         }
         // After joining, a scraper waits until the others have learned of it and stopped scraping its targets.
-        let clearance = (*self.shared.clearance.lock())?;
-        let is_cleared =
-            membership == Some(clearance.membership) && clearance.from <= tokio::time::Instant::now();
+        let clearance = self.shared.clearance.lock().clone()?;
+        let is_cleared = membership == Some(clearance.membership) && clearance.released.is_cancelled();
         membership.filter(|_| is_cleared && ownership.owns(target))
     }
 
@@ -195,8 +214,8 @@ impl TargetLoop {
         }
         // This target may continue series of a removed one, which then need no markers.
         self.shared.waiting_series.note_scraped(&collected.samples);
-        let scrape =
-            FinishedScrape { status: self.status.clone(), data: collected, membership: self.scraped_under };
+        let report = ScrapeReport::new(self.status.clone());
+        let scrape = FinishedScrape { report, data: collected, membership: self.scraped_under };
         held_scrapes::submit(&self.shared, scrape);
     }
 

@@ -15,16 +15,16 @@ use model::{ErrorKind, LabelSet, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use proto::error::row_of;
 use session::{ClusterSession, LossLog};
-use storage::{AppendOutcome, LimitRefusal, StorageError, time_to_write_tick};
+use storage::{AppendOutcome, LimitRefusal, StorageError, WRITE_TICK, time_to_write_tick};
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use writer::{AppendData, ShardAppend, ShardWriter};
+use writer::{AppendData, ShardAppend, ShardWriter, find_refusal_example};
 
 use crate::metrics::{DropReason, ScraperMetrics};
 use crate::shard_queues::{ShardQueues, WaitingPart, parts_of};
-use crate::status::{ScrapeReport, TargetStatus};
+use crate::status::ScrapeReport;
 
 /// Pause before retrying a batch that the shard refused temporarily.
 const REFUSED_PAUSE: Duration = Duration::from_millis(500);
@@ -82,9 +82,9 @@ impl WriteBuffer {
     }
 
     /// Queues a scrape. What does not fit is dropped and counted.
-    pub(crate) fn push(&self, status: &Arc<TargetStatus>, mut scraped: AppendData) {
+    pub(crate) fn push(&self, report: ScrapeReport, mut scraped: AppendData) {
         self.writer.canonicalize(&mut scraped);
-        let report = Arc::new(ScrapeReport::new(status.clone()));
+        let report = Arc::new(report);
         let now = Instant::now();
         let due = now + time_to_write_tick(TimestampMs::now());
         let mut queues = self.queues.lock();
@@ -125,7 +125,9 @@ impl WriteBuffer {
                 outcome?;
             }
             let is_ending = ended.is_cancelled();
-            let next_due = self.start_due(&mut appends);
+            // The next owners of the targets wait for this scraper, so it does not wait for a tick.
+            let due_by = Instant::now() + if is_ending { WRITE_TICK } else { Duration::ZERO };
+            let next_due = self.start_due(&mut appends, due_by);
             if is_ending && self.queues.lock().is_empty() {
                 return Ok(());
             }
@@ -149,12 +151,12 @@ impl WriteBuffer {
     }
 
     /// Starts the appends that are due, one for each shard; returns when the next one is due.
-    fn start_due(self: &Arc<Self>, appends: &mut JoinSet<()>) -> Option<Instant> {
+    fn start_due(self: &Arc<Self>, appends: &mut JoinSet<()>, due_by: Instant) -> Option<Instant> {
         let mut queues = self.queues.lock();
         let state = self.session.state();
         let map = &state.shard_map;
         queues.follow(map);
-        while let Some((shard, batch)) = queues.take_due(map, Instant::now()) {
+        while let Some((shard, batch)) = queues.take_due(map, due_by) {
             let buffer = self.clone();
             appends.spawn(async move {
                 let returned = buffer.append(shard, batch).await;
@@ -200,10 +202,8 @@ impl WriteBuffer {
 
     fn note_appended(&self, batch: &[WaitingPart], outcome: AppendOutcome) {
         self.metrics.count_outcome(&outcome);
-        if let Some(refusal) = &outcome.first_refusal {
-            for (reason, samples) in outcome.refusals() {
-                self.log_lost(reason, samples, || refusal.clone());
-            }
+        for (reason, samples) in outcome.refusals() {
+            self.log_lost(reason, samples, || describe_refusal(batch, &outcome, reason));
         }
         for part in batch {
             self.metrics.waiting_samples.dec_by(part.samples() as i64);
@@ -219,12 +219,39 @@ impl WriteBuffer {
     }
 
     fn count_dropped(&self, part: &WaitingPart, reason: DropReason, cause: &dyn Display) {
-        part.report.status().note_lost();
+        // The next scrape may be refused as well, so no rule should wait for it.
+        if matches!(reason, DropReason::Refused) {
+            part.report.status().note_lost();
+        } else {
+            part.report.note_dropped();
+        }
         self.metrics.count_dropped(reason, part.samples());
         self.log_lost(reason.as_str(), part.samples() as u64, || {
             format!("target {}, shard {}: {cause}", part.report.status().target.url, part.part.shard)
         });
     }
+}
+
+/// Returns an example of the samples of a batch that were refused for one reason.
+fn describe_refusal(batch: &[WaitingPart], outcome: &AppendOutcome, reason: &str) -> String {
+    if let Some(example) = find_refusal_example(outcome, reason) {
+        return example.to_owned();
+    }
+    let samples = batch.iter().flat_map(|part| &part.part.data.samples);
+    let extreme = match reason {
+        "too_new" => samples.max_by_key(|sample| sample.time_ms).map(|sample| ("newest", sample)),
+        "too_old" => samples.min_by_key(|sample| sample.time_ms).map(|sample| ("oldest", sample)),
+        _ => None,
+    };
+    if let Some((which, sample)) = extreme {
+        return format!(
+            "the {which} of its batch: series {}, timestamp {}",
+            sample.series.labels(),
+            sample.time_ms
+        );
+    }
+    let urls: Vec<String> = batch.iter().map(|part| part.report.status().target.url.to_string()).collect();
+    format!("a series of one of these targets: {}", urls.join(", "))
 }
 
 /// Returns the limit that refused series of a scrape, if any.
@@ -241,4 +268,41 @@ fn limit_of(data: &AppendData, limits: &[LimitRefusal]) -> Option<String> {
 /// callers that cannot wait.
 fn is_final(error: &StorageError) -> bool {
     !row_of(error.kind).retry && error.kind != ErrorKind::LimitExceeded
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::ShardMap;
+    use model::NodeId;
+    use writer::{HandleSample, SeriesHandle};
+
+    use super::*;
+    use crate::status::TargetStatus;
+    use crate::target_list::tests::list;
+
+    #[test]
+    fn each_reason_of_refusal_has_its_own_example() {
+        let target =
+            list("scrape_configs: [{job_name: j, static_configs: [{targets: ['t:1']}]}]").targets.remove(0);
+        let report = Arc::new(ScrapeReport::new(Arc::new(TargetStatus::new(target))));
+        let samples = [("usual", 5), ("late", 1), ("early", 9)].map(|(name, time_ms)| {
+            let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", name)]));
+            HandleSample::float(series, TimestampMs(time_ms), 0.0)
+        });
+        let data = AppendData { samples: samples.into(), ..AppendData::default() };
+        let part = parts_of(&ShardMap::even(vec![vec![NodeId(1)]]), data).remove(0);
+        let batch = [WaitingPart { part, scraped: Instant::now(), due: Instant::now(), report }];
+        let first_refusal = Some("out of order sample: series usual, timestamp 5".to_owned());
+        let outcome = AppendOutcome { first_refusal, over_limit: 1, ..AppendOutcome::default() };
+        for (reason, words) in [
+            ("out_of_order", "usual"),
+            ("too_old", "late"),
+            ("too_new", "early"),
+            ("over_limit", "a limit of series"),
+            ("conflicting", "http://t:1/metrics"),
+        ] {
+            let example = describe_refusal(&batch, &outcome, reason);
+            assert!(example.contains(words), "{reason}: {example}");
+        }
+    }
 }

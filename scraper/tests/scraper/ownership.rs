@@ -78,7 +78,67 @@ async fn targets_are_shared_and_handed_over_without_markers() {
     assert!(marked.is_empty(), "a hand-over writes no marker: {marked:?}");
 }
 
-/// The first scraper may hear of the second one later than the second does; both would scrape what is due in between.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scrape_that_was_missed_in_a_hand_over_is_made_up_for() {
+    let cluster = ScraperCluster::start();
+    cluster.raise_level();
+    cluster.set_earlier_scrape(TimestampMs::now().0 - 86_400_000);
+    let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
+    let config = job_with(&format!("static_configs: {}", pods(&target, 1))).replace("1s", "1d");
+    let _running = cluster.scraper("scraper-0", &config).await;
+    until("a scrape before the planned one", async || target.requests() > 0).await;
+    cluster.find(|record| record.series.starts_with("m{")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scraper_is_behind_until_its_backlog_is_stored() {
+    let cluster = ScraperCluster::start();
+    cluster.raise_level();
+    let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
+    let running =
+        cluster.scraper("scraper-0", &job_with(&format!("static_configs: {}", pods(&target, 1)))).await;
+    for (fail, behind_targets) in [(false, 0), (true, 1), (false, 0)] {
+        cluster.set_appends_fail(fail);
+        until("the progress", async || {
+            let progress = cluster.progress(&running).await;
+            !progress.is_starting && progress.behind_targets == behind_targets
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scraper_lets_go_of_its_former_targets_once_their_scrapes_are_stored() {
+    let cluster = ScraperCluster::start();
+    cluster.raise_level();
+    let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
+    let config = job_with(&format!("static_configs: {}", pods(&target, TARGETS)));
+    let first = cluster.scraper("scraper-0", &config).await;
+    owners_settle(&cluster, &BTreeSet::from([first.node])).await;
+    cluster.set_appends_fail(true);
+    until("a backlog", async || cluster.progress(&first).await.behind_targets == TARGETS as u64).await;
+    let second = cluster.scraper("scraper-1", &config).await;
+    until_shared(&cluster, &first, &second).await;
+    assert!(cluster.progress(&first).await.is_handing_over);
+    cluster.set_appends_fail(false);
+    until("the end of the hand-over", async || !cluster.progress(&first).await.is_handing_over).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scraper_that_stops_stores_its_finished_scrapes() {
+    let cluster = ScraperCluster::start();
+    let (_all, config) = targets().await;
+    let running = cluster.scraper("scraper-0", &config).await;
+    owners_settle(&cluster, &BTreeSet::from([running.node])).await;
+    running.scraper.hand_over().await;
+    assert_eq!(running.context.stop(Duration::from_secs(60)).await, Vec::<String>::new());
+    let metrics = running.context.metrics().encode();
+    let mut drops = metrics.lines().filter(|line| line.starts_with("norn_scraper_samples_dropped_total"));
+    assert!(drops.all(|line| line.ends_with(" 0")), "{metrics}");
+}
+
+/// The first scraper may hear of the second one later than the second does; both would scrape what is due in between. Below the cluster level
+/// at which it confirms that, the second one waits.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scraper_that_joins_gives_the_others_time_to_hear_of_it() {
     let cluster = ScraperCluster::start();

@@ -108,6 +108,8 @@ impl ClusterLevel {
     pub const SCRAPE_ZONES: Self = Self(5);
     /// Since this level scrapers report their jobs, and share a job's targets by address among those that have discovered it.
     pub const DISCOVERED_JOBS: Self = Self(6);
+    /// Since this level scrapers tell rulers and each other how far their scrapes are stored.
+    pub const SCRAPE_PROGRESS: Self = Self(9);
     /// Since this level writers leave a new external label out of series only from a sample time on.
     pub const LABEL_BORDERS: Self = Self(5);
     /// Since this level the epochs after a recovery depend on the new cluster's id.

@@ -25,6 +25,7 @@ mod translate;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use access::{FollowedTenants, NamespaceOwner, TenantLimit};
@@ -168,7 +169,16 @@ impl OperatorFollower {
             let scrape_config = checked(EnforcedKind::ScrapeConfigs, Box::new(translate::scrape_config));
             follower.follow::<ScrapeConfigResource>(&config.scrape_configs, scrape_config);
             follower.tenants = self.tenants.clone();
-            follower.run(global, |made, _| replace_if_changed(&jobs, made)).await;
+            let is_first = AtomicBool::new(true);
+            let publish = |made, _| {
+                // Even an empty first list is news: it tells that the resources have been read.
+                if is_first.swap(false, Ordering::Relaxed) {
+                    jobs.send_replace(made);
+                } else {
+                    replace_if_changed(&jobs, made);
+                }
+            };
+            follower.run(global, publish).await;
         })
     }
 

@@ -119,6 +119,7 @@ async fn serve(mut settings: ProcessSettings, manual: Manual) -> Result<(), Fata
         _ = signals.next() => return Ok(()),
     };
     let ruler = built.reloaded.ruler.clone();
+    let scraper = built.reloaded.scraper.clone();
     let (reloader, reload_route) = reload::prepare(&settings, std::mem::take(&mut built.reloaded), &context);
     context.spawn("configuration", reloader.run(hangups, context.shutdown()));
     let routes = service::http::base_routes(&context).merge(reload_route).merge(manual.routes());
@@ -135,7 +136,7 @@ async fn serve(mut settings: ProcessSettings, manual: Manual) -> Result<(), Fata
         signal = signals.next() => info!(signal, "stopping"),
         failure = given_up(built.ingester.as_deref()) => return Err(failure),
     }
-    stop(&context, built.ingester.as_deref(), ruler.as_deref(), &mut signals).await;
+    stop(&context, built.ingester.as_deref(), ruler.as_deref(), scraper.as_deref(), &mut signals).await;
     Ok(())
 }
 
@@ -152,11 +153,15 @@ async fn stop(
     context: &ServiceContext,
     ingester: Option<&ingester::IngesterRole>,
     ruler: Option<&ruler::RulerRole>,
+    scraper: Option<&scraper::Scraper>,
     signals: &mut StopSignals,
 ) {
-    // This comes first, since the last evaluations need the session, the writer and the shards.
+    // These come first, since the last evaluations and scrapes need the session, the writer and the shards.
     if let Some(ruler) = ruler {
         ruler.hand_over().await;
+    }
+    if let Some(scraper) = scraper {
+        scraper.hand_over().await;
     }
     if let Some(ingester) = ingester {
         ingester.hand_over().await;

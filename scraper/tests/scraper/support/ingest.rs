@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use batch::{AppendBatch, BatchOutcome, SeriesSlot};
 use futures::{Stream, StreamExt};
@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 use proto::ingest::append_response::Result as AppendResult;
 use proto::ingest::ingest_server::Ingest;
 use proto::ingest::{AppendRequest, AppendResponse, DeleteRequest, DeleteResponse, Failure};
+use proto::store::recent_samples_server::RecentSamples;
+use proto::store::{SeriesTimes, TimesRequest, TimesResponse};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -33,6 +35,30 @@ pub(crate) struct AppendFaults {
     pub(crate) deposes: AtomicBool,
     /// Number of appends that failed.
     pub(crate) refused: AtomicUsize,
+}
+
+/// Says that an earlier scraper scraped every target at one time; 0 if none did.
+#[derive(Default)]
+pub(crate) struct EarlierScrapes {
+    pub(crate) time_ms: AtomicI64,
+}
+
+#[tonic::async_trait]
+impl RecentSamples for EarlierScrapes {
+    async fn times(&self, request: Request<TimesRequest>) -> Result<Response<TimesResponse>, Status> {
+        let time_ms = self.time_ms.load(Ordering::SeqCst);
+        let mut series = Vec::new();
+        for selector in request.into_inner().selectors {
+            let labels = LabelSet::from_pairs(
+                selector.matchers.into_iter().map(|matcher| (matcher.name, matcher.value)),
+            );
+            if time_ms > 0 && labels.get("__name__") == "up" {
+                series
+                    .push(SeriesTimes { labels: labels.as_bytes().to_vec().into(), times_ms: vec![time_ms] });
+            }
+        }
+        Ok(Response::new(TimesResponse { series }))
+    }
 }
 
 pub(crate) struct FakeIngest {

@@ -19,7 +19,11 @@ use model::NodeId;
 use proto::connect::Connector;
 use proto::ingest::ingest_server::IngestServer;
 use proto::scrape::scrape_client::ScrapeClient;
-use proto::scrape::{RelabelStep, RelabelStepsRequest, TargetsRequest, TargetsResponse};
+use proto::scrape::scrape_progress_client::ScrapeProgressClient;
+use proto::scrape::{
+    ProgressRequest, ProgressResponse, RelabelStep, RelabelStepsRequest, TargetsRequest, TargetsResponse,
+};
+use proto::store::recent_samples_server::RecentSamplesServer;
 use scraper::{Scraper, ScraperConfig};
 use service::ServiceContext;
 use session::{ClusterSession, SessionConfig};
@@ -57,6 +61,7 @@ pub(crate) struct ScraperCluster {
     metadata: Mutex<mpsc::UnboundedReceiver<model::MetricMetadata>>,
     faults: Arc<ingest::AppendFaults>,
     heartbeats_fail: Arc<AtomicBool>,
+    earlier_scrapes: Arc<ingest::EarlierScrapes>,
 }
 
 /// A running scraper.
@@ -95,7 +100,10 @@ impl ScraperCluster {
         let faults = Arc::<ingest::AppendFaults>::default();
         let ingest = ingest::FakeIngest::new(records, metadata, faults.clone());
         let heartbeats_fail = Arc::<AtomicBool>::default();
-        let routes = control.routes(Vec::new()).add_service(IngestServer::new(ingest)).into_axum_router();
+        let routes = control.routes(Vec::new()).add_service(IngestServer::new(ingest));
+        let earlier_scrapes = Arc::<ingest::EarlierScrapes>::default();
+        let routes =
+            routes.add_service(RecentSamplesServer::from_arc(earlier_scrapes.clone())).into_axum_router();
         let routes = routes.layer(from_fn_with_state(heartbeats_fail.clone(), refuse_heartbeats));
         connector.serve_in_process(INGESTER, routes.into());
         Self {
@@ -105,6 +113,7 @@ impl ScraperCluster {
             metadata: Mutex::new(noted),
             faults,
             heartbeats_fail,
+            earlier_scrapes,
         }
     }
 
@@ -218,6 +227,17 @@ impl ScraperCluster {
     pub(crate) async fn until_live(&self, node: u64) {
         let mut states = self.control.watch();
         states.wait_for(|state| state.members[&NodeId(node)].live).await.expect("the control group runs");
+    }
+
+    /// Lets the shards say that each target was last scraped at this time.
+    pub(crate) fn set_earlier_scrape(&self, time_ms: i64) {
+        self.earlier_scrapes.time_ms.store(time_ms, Ordering::SeqCst);
+    }
+
+    /// Asks a scraper how far its scrapes are stored.
+    pub(crate) async fn progress(&self, running: &RunningScraper) -> ProgressResponse {
+        let channel = self.connector.channel(&running.address).expect("served");
+        ScrapeProgressClient::new(channel).get(ProgressRequest {}).await.expect("answers").into_inner()
     }
 
     /// Asks a scraper for its targets.
