@@ -87,6 +87,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 const FRAME_BYTES_MAX: u32 = 256 << 10;
 /// How long a channel is kept after it was last asked for. Pods come back under new addresses.
 const CHANNEL_IDLE_MAX: Duration = Duration::from_secs(600);
+/// How long a channel that reaches the wrong node is kept. Its name may resolve wrongly for a while, and each call would connect anew.
+const WRONG_CHANNEL_AGE_MIN: Duration = Duration::from_secs(5);
 /// The largest message either side accepts.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
@@ -147,6 +149,7 @@ struct KeptChannel {
     channel: Channel,
     /// When it was last asked for; `None` for services of this process and redirects, which are always kept.
     used_at: Option<Instant>,
+    created_at: Instant,
 }
 
 impl Default for Connector {
@@ -186,7 +189,7 @@ impl Connector {
 
     /// Sends calls to `address` over `channel` from now on.
     pub fn redirect(&self, address: &str, channel: Channel) {
-        let kept = KeptChannel { channel, used_at: None };
+        let kept = KeptChannel { channel, used_at: None, created_at: Instant::now() };
         self.channels.lock().expect("no code panics under this lock").insert(address.to_owned(), kept);
     }
 
@@ -198,6 +201,23 @@ impl Connector {
         self.channel_at(address, Instant::now())
     }
 
+    /// Drops the channel to an address at which another node has answered, so that the next call looks the name up again.
+    /// Calls that still run keep their connection.
+    pub fn drop_wrong_channel(&self, address: &str, refusal: &str) {
+        self.drop_wrong_channel_at(address, refusal, Instant::now());
+    }
+
+    fn drop_wrong_channel_at(&self, address: &str, refusal: &str, now: Instant) {
+        let mut channels = self.channels.lock().expect("no code panics under this lock");
+        let is_due = |kept: &KeptChannel| {
+            kept.used_at.is_some() && now.duration_since(kept.created_at) >= WRONG_CHANNEL_AGE_MIN
+        };
+        if channels.get(address).is_some_and(is_due) {
+            channels.remove(address);
+            tracing::warn!(address, refusal, "a connection reached the wrong node; connecting again");
+        }
+    }
+
     fn channel_at(&self, address: &str, now: Instant) -> Result<Channel, AddressError> {
         let mut channels = self.channels.lock().expect("no code panics under this lock");
         if let Some(kept) = channels.get_mut(address) {
@@ -207,7 +227,10 @@ impl Connector {
         // Calls that still run have their own clone.
         channels.retain(|_, kept| kept.used_at.is_none_or(|at| now.duration_since(at) < CHANNEL_IDLE_MAX));
         let channel = (self.dial)(address)?;
-        channels.insert(address.to_owned(), KeptChannel { channel: channel.clone(), used_at: Some(now) });
+        channels.insert(
+            address.to_owned(),
+            KeptChannel { channel: channel.clone(), used_at: Some(now), created_at: now },
+        );
         Ok(channel)
     }
 }

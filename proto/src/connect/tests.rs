@@ -199,3 +199,20 @@ async fn channels_that_nobody_asks_for_are_dropped() {
     kept.sort();
     assert_eq!(kept, ["127.0.0.1:2", "127.0.0.1:3", "here:1"]);
 }
+
+#[test]
+fn a_channel_to_the_wrong_node_is_dialed_again_but_not_for_each_call() {
+    let dials = Arc::new(Mutex::new(0));
+    let counted = Arc::clone(&dials);
+    let connector = Connector::dialing(move |_| {
+        *counted.lock().unwrap() += 1;
+        Ok(BoxCloneSyncService::new(tower::service_fn(|_| async { Err(ChannelError::new("unused")) })))
+    });
+    let start = Instant::now();
+    for (second, expected) in [(0, 1), (4, 1), (5, 2), (9, 2), (10, 3)] {
+        let now = start + Duration::from_secs(second);
+        connector.drop_wrong_channel_at("ingester-1:9095", "this is node 3", now);
+        drop(connector.channel_at("ingester-1:9095", now).unwrap());
+        assert_eq!(*dials.lock().unwrap(), expected, "at second {second}");
+    }
+}

@@ -21,6 +21,7 @@ use tonic::{Response, Status};
 
 use crate::PeerAddresses;
 use crate::heartbeats::HeartbeatLink;
+use crate::service::is_from_wrong_node;
 
 type HeartbeatLinks = Mutex<BTreeMap<NodeId, Arc<HeartbeatLink>>>;
 
@@ -54,6 +55,7 @@ struct RaftPeer {
     node: NodeId,
     address: String,
     client: RaftClient<Channel>,
+    connector: Connector,
     addresses: Arc<PeerAddresses>,
 }
 
@@ -73,7 +75,8 @@ impl GrpcTransport {
         let client = RaftClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        Ok(RaftPeer { node, address, client, addresses: Arc::clone(&self.addresses) })
+        let connector = self.connector.clone();
+        Ok(RaftPeer { node, address, client, connector, addresses: Arc::clone(&self.addresses) })
     }
 }
 
@@ -94,12 +97,13 @@ impl RaftPeer {
         let node = self.node;
         // A status has a source only if it arose in this process: the connection broke, and the node has said nothing.
         let is_broken = std::error::Error::source(status).is_some();
-        let kind = if is_broken { ErrorKind::Unavailable } else { kind_of_status(status) };
-        // An invalid message means that the address now belongs to another node or cluster.
-        if matches!(kind, ErrorKind::Unavailable | ErrorKind::Invalid) {
-            self.addresses.failed(node);
+        // The other address is often the same name, so only a new connection finds the node.
+        let is_wrong_node = is_from_wrong_node(status);
+        if is_wrong_node {
+            self.connector.drop_wrong_channel(&self.address, status.message());
         }
-        if kind == ErrorKind::Unavailable {
+        if is_broken || is_wrong_node || kind_of_status(status) == ErrorKind::Unavailable {
+            self.addresses.failed(node);
             let reason = format!("{}: {}", self.address, status.message());
             return TransportError::Unreachable { node, reason };
         }
