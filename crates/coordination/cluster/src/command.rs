@@ -1,7 +1,8 @@
 //! Commands of the control group and their responses, with their only encoding.
 //!
 //! Commands are JSON: there are few per second, they stay in logs and manifests for ever, and people read them when
-//! something is wrong. Fields are only ever added, with defaults.
+//! something is wrong. Fields are only ever added, with defaults, and written only at a level that has them: a replica stops at
+//! a field that it does not know, since it would apply another command than the others.
 
 mod needs;
 
@@ -51,7 +52,7 @@ pub struct FirstIngester {
 
 /// A change of the control state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum ControlCommand {
     /// Bootstraps the cluster; once.
     Establish {
