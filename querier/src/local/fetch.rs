@@ -1,5 +1,7 @@
 //! Asks the heads and blocks of a plan, and collects the series that they send.
 
+use std::collections::HashSet;
+
 use model::{ErrorKind, TimeRange, TimestampMs};
 use proto::connect::Channel;
 use proto::convert::matchers_to_wire;
@@ -51,8 +53,7 @@ impl ClusterView {
         F: Fn(StoreClient<Channel>, wire::Scope) -> Fut + Sync,
         Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
-        // A partial response should lose no more than the head's own time when the head is unavailable.
-        let heads_only = if self.partial { None } else { kept::without_blocks(self, plan, range) };
+        let heads_only = kept::without_blocks(self, plan, range);
         let mut response =
             self.data_nodes.read_plan(self.options(), heads_only.as_ref().unwrap_or(plan), &call).await;
         if heads_only.is_some() && response.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
@@ -61,6 +62,15 @@ impl ClusterView {
                 self.data_nodes.replicas.forget_head_start(head.shard);
             }
             response = self.data_nodes.read_plan(self.options(), plan, &call).await;
+        } else if let Some(heads_only) = &heads_only
+            && response.as_ref().is_ok_and(|response| !response.warnings.is_empty())
+        {
+            // A partial response should lose no more than a missing head's own time. Samples that come twice are merged.
+            let read: HashSet<_> = heads_only.blocks.iter().map(|block| block.shard).collect();
+            let blocks = plan.blocks.iter().copied().filter(|block| !read.contains(&block.shard)).collect();
+            let left_out = ReadPlan { heads: Vec::new(), blocks };
+            let blocks = self.data_nodes.read_plan(self.options(), &left_out, &call).await;
+            response = blocks.and_then(|blocks| Ok(PartResponses::concat([blocks, response?])));
         }
         self.check_response(response).await
     }

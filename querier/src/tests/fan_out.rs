@@ -242,6 +242,26 @@ async fn a_query_whose_catalogue_is_too_old_starts_again_with_a_newer_one() {
 }
 
 #[tokio::test]
+async fn a_partial_response_has_what_heads_keep_and_else_what_blocks_hold() {
+    let (cluster, ingester, gateway) = two_shards(&[], impatient()).await;
+    ingester.shards.lock().get_mut(&1).expect("it has shard 1").dropped_until_ms = Some(0);
+    let path = "query?query=sum(count_over_time(up[25s]))&time=110&pushdown=false";
+    // The first response tells how much the head has kept.
+    assert_eq!(cluster.data(path).await["result"][0]["value"], json!([110, "5"]));
+    let count_partial = async || {
+        let (_, body) = cluster.fetch(&format!("{path}&partial_response=true")).await;
+        (body["data"]["result"][0]["value"][1].clone(), body.get("warnings").is_some())
+    };
+    *gateway.down.lock() = Some(Status::unavailable("killed"));
+    assert_eq!(count_partial().await, (json!("5"), false));
+    *gateway.down.lock() = None;
+    ingester.shards.lock().remove(&2);
+    assert_eq!(count_partial().await, (json!("3"), true), "the sample in both head and block counts once");
+    *ingester.down.lock() = Some(Status::unavailable("killed"));
+    assert_eq!(count_partial().await, (json!("1"), true));
+}
+
+#[tokio::test]
 async fn limits_are_named() {
     let with = |change: fn(&mut EngineConfig)| {
         let mut config = EngineConfig::default();
