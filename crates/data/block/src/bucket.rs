@@ -12,8 +12,8 @@
 //! never in bulk, which many stores do not support.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -45,6 +45,31 @@ pub struct ObjectBucket {
     /// Whether the store writes an object only if there is none, when it is asked to.
     has_conditions: AtomicBool,
     write_failed: Notify,
+    last_test_write: LastTestWrite,
+}
+
+/// Whether the last test write of [`ObjectBucket::probe`] has failed, and no write has passed since. Clones share that.
+/// The default has never failed.
+#[derive(Clone, Debug, Default)]
+pub struct LastTestWrite(Arc<Mutex<Option<String>>>);
+
+/// Something was not built, since the bucket would not take it.
+#[derive(Debug, thiserror::Error)]
+#[error("the last test write to the bucket failed: {0}")]
+pub struct FailedTestWrite(String);
+
+impl LastTestWrite {
+    /// Checks that a large object is worth building.
+    ///
+    /// # Errors
+    /// With the cause, if the last test write has failed.
+    pub fn check(&self) -> std::result::Result<(), FailedTestWrite> {
+        self.lock().clone().map_or(Ok(()), |error| Err(FailedTestWrite(error)))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<String>> {
+        self.0.lock().expect("no code panics under this lock")
+    }
 }
 
 /// Opens a bucket; it is not contacted.
@@ -89,7 +114,17 @@ impl fmt::Display for MissingCapability {
 impl ObjectBucket {
     /// Wraps the client of a store.
     pub fn new(store: Arc<dyn ObjectStore>) -> Self {
-        Self { store, has_conditions: AtomicBool::new(true), write_failed: Notify::new() }
+        Self {
+            store,
+            has_conditions: AtomicBool::new(true),
+            write_failed: Notify::new(),
+            last_test_write: LastTestWrite::default(),
+        }
+    }
+
+    /// Returns what follows the outcome of the test writes.
+    pub fn last_test_write(&self) -> LastTestWrite {
+        self.last_test_write.clone()
     }
 
     /// Returns once a write has failed since the last return. For one caller.
@@ -133,7 +168,9 @@ impl ObjectBucket {
         // An earlier process may have been killed here and left its object.
         self.delete_if_there(&path).await.unwrap_or_default();
         let written = PutPayload::from_static(b"norn probes this store");
-        self.store.put(&path, written.clone()).await?;
+        let outcome = self.store.put(&path, written.clone()).await;
+        *self.last_test_write.lock() = outcome.as_ref().err().map(ToString::to_string);
+        outcome?;
         match self.create(&path, PutPayload::from_static(b"twice")).await {
             Err(Error::AlreadyExists { .. }) => {}
             Err(error) if refuses_conditions(&error) => missing.push(MissingCapability::ConditionalPut),
@@ -184,7 +221,9 @@ impl ObjectBucket {
                         Some(pause) => tokio::time::sleep(pause).await,
                         None => return Err(conflict(exists)),
                     },
-                    _ => return Err(exists),
+                    Ok(_) => return Err(exists),
+                    // A caller takes an object that exists for a written one, and it may not.
+                    Err(error) => return Err(error),
                 },
                 done => return done,
             }
@@ -239,6 +278,9 @@ impl ObjectStore for ObjectBucket {
             PutMode::Create => self.put_new(path, payload, options).await,
             _ => self.store.put_opts(path, payload, options).await,
         };
+        if written.is_ok() {
+            *self.last_test_write.lock() = None;
+        }
         written.inspect_err(|error| self.note_failure(error))
     }
 

@@ -45,7 +45,7 @@ mod upload;
 mod verify;
 
 pub use adopt::adopt;
-pub use bucket::{MissingCapability, ObjectBucket, open_bucket};
+pub use bucket::{FailedTestWrite, LastTestWrite, MissingCapability, ObjectBucket, open_bucket};
 pub use build::{
     BlockInput, BlockSpec, BuiltBlock, ImportedSeries, SeriesAggregates, SeriesInput, build, build_imported,
     build_in_files, build_memory_bytes,

@@ -91,6 +91,7 @@ struct FlakyStore {
     inner: InMemory,
     failures_left: AtomicUsize,
     stores_before_failing: bool,
+    fails_all_reads: bool,
 }
 
 impl std::fmt::Display for FlakyStore {
@@ -101,7 +102,12 @@ impl std::fmt::Display for FlakyStore {
 
 impl FlakyStore {
     fn new(failures: usize, stores_before_failing: bool) -> Self {
-        Self { inner: InMemory::new(), failures_left: AtomicUsize::new(failures), stores_before_failing }
+        Self {
+            inner: InMemory::new(),
+            failures_left: AtomicUsize::new(failures),
+            stores_before_failing,
+            fails_all_reads: false,
+        }
     }
 
     fn fails(&self) -> bool {
@@ -128,7 +134,11 @@ impl ObjectStore for FlakyStore {
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
-        if self.fails() { Err(Self::error()) } else { self.inner.get_opts(path, options).await }
+        if self.fails_all_reads || self.fails() {
+            Err(Self::error())
+        } else {
+            self.inner.get_opts(path, options).await
+        }
     }
 
     async fn put_multipart_opts(
@@ -209,4 +219,35 @@ async fn a_stored_block_is_adopted_if_only_its_metadata_and_encoding_differ() {
         crate::adopt(store, other.meta, dir.path().to_owned()).await,
         Err(BlockError::Conflict { .. })
     ));
+}
+
+#[tokio::test]
+async fn a_conflict_that_cannot_be_checked_is_a_failed_write() {
+    let bucket =
+        crate::ObjectBucket::new(Arc::new(FlakyStore { fails_all_reads: true, ..FlakyStore::new(0, false) }));
+    let path = Path::from("manifest");
+    let create =
+        || bucket.put_opts(&path, PutPayload::from_static(b"state"), object_store::PutMode::Create.into());
+    create().await.expect("it is new");
+    assert!(matches!(create().await, Err(object_store::Error::Generic { .. })));
+}
+
+#[tokio::test]
+async fn a_failed_test_write_counts_until_any_write_passes() {
+    let store = Arc::new(FlakyStore::new(0, false));
+    let bucket = crate::ObjectBucket::new(store.clone());
+    let last = bucket.last_test_write();
+    for is_ended_by_probe in [true, false] {
+        store.failures_left.store(1, Ordering::Relaxed);
+        bucket.probe("a").await.expect_err("the write fails");
+        let error = last.check().expect_err("the test write has failed").to_string();
+        assert!(error.contains("connection reset"), "{error}");
+        if is_ended_by_probe {
+            bucket.probe("a").await.expect("the store is back");
+        } else {
+            let write = bucket.put_opts(&Path::from("log"), PutPayload::new(), PutOptions::default()).await;
+            write.expect("the store is back");
+        }
+        last.check().expect("a write has passed");
+    }
 }
