@@ -91,6 +91,7 @@ pub async fn check_owner(objects: Arc<dyn ObjectStore>, state: &ControlState) ->
 pub(crate) struct ClusterBucket {
     /// Not guarded: its users ask the fence themselves.
     pub(crate) objects: Arc<dyn ObjectStore>,
+    pub(crate) last_test_write: block::LastTestWrite,
     pub(crate) config: BucketConfig,
     pub(crate) fence: Arc<BucketFence>,
     pub(crate) manifests: Arc<ManifestStore>,
@@ -123,7 +124,19 @@ impl ClusterBucket {
         let fence = Arc::new(fence);
         let manifests = Arc::new(ManifestStore::new(objects.clone(), fence.clone(), metrics.clone()));
         let end_of_rounds = CancellationToken::new();
-        Self { objects, config, fence, manifests, metrics, control, feed, session, spool_dir, end_of_rounds }
+        Self {
+            objects,
+            last_test_write: ingester.last_test_write.clone(),
+            config,
+            fence,
+            manifests,
+            metrics,
+            control,
+            feed,
+            session,
+            spool_dir,
+            end_of_rounds,
+        }
     }
 
     /// Returns how often logs are shipped; `None` for never. It is this ingester's own interval until that of the cluster is known.

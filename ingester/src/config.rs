@@ -23,6 +23,8 @@ pub struct IngesterConfig {
     pub settings: ClusterSettings,
     /// The object store for blocks.
     pub objects: Arc<dyn ObjectStore>,
+    /// No block or snapshot is built for it while its last test write has failed.
+    pub last_test_write: block::LastTestWrite,
     /// How the cluster uses it besides.
     pub bucket: crate::bucket::BucketConfig,
     /// How long a membership lives after its last heartbeat.

@@ -49,6 +49,11 @@ impl ClusterHealth {
         self.records.lock().fitness(node, Instant::now())
     }
 
+    /// Returns the nodes whose disks are slow, this one included.
+    pub(crate) fn list_slow_disks(&self) -> Vec<NodeId> {
+        self.records.lock().list_slow_disks(Instant::now())
+    }
+
     /// Returns whether this node has been refused by its bucket ever since it started. Other ingesters may have the right one.
     pub(crate) fn has_wrong_bucket(&self) -> bool {
         self.status.lock().has_wrong_bucket

@@ -3,7 +3,7 @@
 //! A reconciler of small steps, each safe by itself: a future voter starts as a learner, and votes once it has caught up; then
 //! the leader reports the voters, and a node that is no longer in the placement deletes its replica. A leader that dies between
 //! two steps leaves nothing to clean up: the next one compares the same two lists. Leadership moves to the preferred leader,
-//! unless that one is slow or has failed recently.
+//! unless that one is slow or has failed recently, or the majority's disks are slow.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use cluster::{ClusterMember, ControlCommand, ControlState, GroupName, MemberRole
 use consensus::{ConsensusError, GroupMembers, RaftGroup};
 use control::ControlFeed;
 use model::NodeId;
-use session::ClusterSession;
+use session::{ClusterSession, REPLICA_LAG_MAX};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
@@ -24,8 +24,6 @@ use crate::peer_status::{fetch_status, replicas_at};
 /// The interval between rounds, while there is work to do and otherwise.
 const ROUND_BUSY: Duration = Duration::from_millis(100);
 const ROUND_QUIET: Duration = Duration::from_secs(1);
-/// How many entries a replica may lag and still count as caught up: it makes up for that many at once.
-pub(crate) const LAG_MAX: u64 = 64;
 /// How recently a node must have answered to count as reachable.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How long a leader leads before it yields to a preferred one. A returning node must not take over all groups at once, and
@@ -144,8 +142,17 @@ impl GroupMembership {
         let lag = |node| self.group.lag_of(node).filter(|_| is_there(node));
         let disk_is_full = status.disk_is_full;
         let fitness = &|node| self.health.fitness(node);
-        let view =
-            GroupView { name: self.name, node: self.node, state, members, lag: &lag, fitness, disk_is_full };
+        let slow_disks = &self.health.list_slow_disks();
+        let view = GroupView {
+            name: self.name,
+            node: self.node,
+            state,
+            members,
+            lag: &lag,
+            fitness,
+            slow_disks,
+            disk_is_full,
+        };
         view.next(may_give_way)
     }
 
@@ -215,6 +222,8 @@ struct GroupView<'a> {
     /// How many entries a member lacks; `None` when it does not answer.
     lag: &'a dyn Fn(NodeId) -> Option<u64>,
     fitness: &'a dyn Fn(NodeId) -> Fitness,
+    /// The nodes whose disks are slow, whatever those of the others are.
+    slow_disks: &'a [NodeId],
     /// Whether this node refuses writes because its disk is full.
     disk_is_full: bool,
 }
@@ -281,7 +290,9 @@ impl GroupView<'_> {
         let stays = |node: &NodeId| self.member(*node).is_some_and(|member| member.live && !member.draining);
         let mut staying = replicas.iter().copied().filter(stays);
         // A transfer is an election. If the majority needs a slow node, that takes many syncs, and makes no write faster.
-        let fast = replicas.iter().filter(|node| (self.fitness)(**node) < Fitness::Slow).count();
+        let is_fast =
+            |node: &&NodeId| (self.fitness)(**node) < Fitness::Slow && !self.slow_disks.contains(node);
+        let fast = replicas.iter().filter(is_fast).count();
         if fast * 2 <= replicas.len() && stays(&self.node) {
             return None;
         }
@@ -317,9 +328,9 @@ impl GroupView<'_> {
     }
 
     fn has_caught_up(&self, node: NodeId) -> bool {
-        node == self.node || (self.lag)(node).is_some_and(|lag| lag <= LAG_MAX)
+        node == self.node || (self.lag)(node).is_some_and(|lag| lag <= REPLICA_LAG_MAX)
     }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

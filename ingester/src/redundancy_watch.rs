@@ -1,24 +1,33 @@
-//! Raises the alarm when an ingester stays down and its groups have no other voter to spare.
+//! Raises the alarm when an ingester stays down or stuck and its groups have no other voter to spare, and another when a shard has stopped.
 //!
-//! Every ingester times the absences, so that a new control leader continues the alarm; only a leader raises it.
-//! It ends when every group is known to have a voter to spare, and not when one absence gives way to another.
+//! Every ingester times the absences of dead members, so that a new control leader continues the alarms; only a leader raises
+//! them. The leader also surveys the replicas of the live ones, and tells the planner which disks hang.
+//! Lost redundancy ends when every group is known to have a voter to spare, and not when one absence gives way to another.
+
+mod stalls;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::Alarm;
+use arc_swap::ArcSwap;
+use cluster::{LostRedundancy, MemberRole};
 use control::ControlPlane;
 use model::NodeId;
 use prometheus_client::metrics::gauge::Gauge;
-use session::ClusterSession;
+use session::{AlarmCheck, ClusterSession};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::stalls::{RecentSurveys, StoppedShards};
+use crate::peer_status::survey_replicas;
 use crate::{IngesterConfig, IngesterError};
 
 /// How often the voters are counted.
 const ROUND: Duration = Duration::from_secs(1);
+/// How often the leader asks all ingesters for their replicas.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 /// After an election or an outage every member gets a fresh lease, so the state shows who is down only after this many.
 const LEASES_TO_SETTLE: u32 = 2;
 const UNSETTLED: &str = "an ingester was down, and it is not known yet whether all are back";
@@ -30,6 +39,8 @@ pub(crate) struct RedundancyWatch {
     /// How long a restart may take.
     pub(crate) replace_after: Duration,
     pub(crate) lease: Duration,
+    /// For the planner: for how long each disk has hung.
+    pub(crate) hung_disks: Arc<ArcSwap<BTreeMap<NodeId, Duration>>>,
     pub(crate) placement_waiting: Gauge,
 }
 
@@ -68,14 +79,35 @@ impl RedundancyWatch {
         let mut absences = VoterAbsences::default();
         let mut loss = LossTracker::new(self.lease, Instant::now());
         let mut is_raised = false;
+        let mut stop_alarm = self.session.alarm_check(Alarm::ShardWithoutLeader, Duration::ZERO);
+        let mut stopped = StoppedShards::default();
+        let mut surveys = RecentSurveys::default();
+        let mut next_survey = Instant::now();
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 () = self.control.group.ticks().next(ROUND) => {}
             }
+            if !is_raised && !self.control.group.is_leader() {
+                surveys = RecentSurveys::default();
+            } else if Instant::now() >= next_survey {
+                next_survey = Instant::now() + SURVEY_INTERVAL;
+                let survey = survey_replicas(&self.session, self.list_live_ingesters());
+                let Some(survey) = shutdown.run_until_cancelled(survey).await else { return Ok(()) };
+                surveys.push(survey);
+            }
+            self.hung_disks.store(Arc::new(surveys.newest().list_hung_disks()));
             let waits = self.control.placement_waits();
             self.placement_waiting.set(i64::from(!waits.is_empty()));
-            let lost = self.control.feed.state().lost_redundancy();
+            let state = self.control.feed.state();
+            let lost = state.lost_redundancy(&|group, node| surveys.find_lasting_fault(&state, group, node));
+            if self.session.membership().is_some() {
+                stopped.update(&state, surveys.newest(), Instant::now());
+            } else {
+                // This copy of the state may be old, and an outage of the control group has its own alarm.
+                stopped = StoppedShards::default();
+            }
+            self.report_stopped(&mut stop_alarm, &stopped, lost.as_ref());
             let absent = lost.iter().flat_map(|lost| lost.absent.keys().copied());
             let now = Instant::now();
             let absence = absences.update(absent, now, delay);
@@ -91,6 +123,19 @@ impl RedundancyWatch {
                 None if redundancy == RedundancyStatus::Whole => alarm.report(None),
                 _ => alarm.report_undecided(),
             }
+        }
+    }
+
+    fn list_live_ingesters(&self) -> BTreeMap<NodeId, String> {
+        let state = self.control.feed.state();
+        state.live(MemberRole::Ingester).map(|member| (member.node, member.grpc_address.clone())).collect()
+    }
+
+    fn report_stopped(&self, alarm: &mut AlarmCheck, stopped: &StoppedShards, lost: Option<&LostRedundancy>) {
+        match stopped.describe(lost, Instant::now()) {
+            Some(cause) if self.control.group.is_leader() => alarm.report(Some(cause)),
+            _ if stopped.is_empty() => alarm.report(None),
+            _ => alarm.report_undecided(),
         }
     }
 }

@@ -282,7 +282,8 @@ impl IngesterRole {
             future_ms_max: self.config.future_ms_max,
             publish_grace: self.config.publish_grace,
             late_budget: self.late_budget(),
-            builds: BlockBuilds::new(self.config.heads_bytes_max, Arc::clone(&self.config.memory)),
+            builds: BlockBuilds::new(self.config.heads_bytes_max, Arc::clone(&self.config.memory))
+                .following(self.config.last_test_write.clone()),
             installs: SnapshotInstalls::new(Arc::clone(&self.config.memory)),
             room: self.room.clone(),
             receivers: self.receivers.clone(),
@@ -305,7 +306,9 @@ impl IngesterRole {
 
     fn start_control(&self) {
         let shutdown = || self.context.shutdown();
+        let hung_disks = Arc::default();
         let duties = DutyConfig {
+            hung_disks: Arc::clone(&hung_disks),
             has_key: self.session.connector().has_key(),
             replace_after: self.config.replace_after(),
             forget_after: self.config.forget_after,
@@ -318,6 +321,7 @@ impl IngesterRole {
             session: self.session.clone(),
             replace_after: self.config.replace_after(),
             lease: self.config.lease,
+            hung_disks,
             placement_waiting: self.metrics.cluster.placement_waiting.clone(),
         };
         self.context.spawn("redundancy", redundancy.run(shutdown()));

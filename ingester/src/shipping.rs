@@ -50,6 +50,9 @@ pub enum ShippingError {
     /// The object store failed.
     #[error(transparent)]
     Store(#[from] object_store::Error),
+    /// A snapshot is due, and the bucket would not take it.
+    #[error(transparent)]
+    Unwritable(#[from] block::FailedTestWrite),
     /// The cluster must not change the bucket.
     #[error(transparent)]
     Fence(#[from] FenceError),

@@ -70,8 +70,9 @@ fn check(environment: &SimulationEnvironment, alert: PostedAlert) -> io::Result<
     let starts_at_ms = time_ms(&alert.starts_at)?;
     let ends_at_ms = Some(time_ms(&alert.ends_at)?).filter(|ends_at_ms| *ends_at_ms <= now_ms);
     let labels = LabelSet::from_pairs(alert.labels);
-    // Alarms are not in the alert state. Only this one has time to fire, and the runs with long absences check its cause.
-    if labels.get("alertname") == Alarm::RedundancyLost.name() {
+    // Alarms are not in the alert state. Only these have time to fire, and the runs with long absences check the cause of the first.
+    if [Alarm::RedundancyLost, Alarm::ShardWithoutLeader].map(Alarm::name).contains(&labels.get("alertname"))
+    {
         return Ok(());
     }
     let heard = environment.alerts.lock().hear(labels, starts_at_ms, ends_at_ms);

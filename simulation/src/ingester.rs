@@ -103,6 +103,7 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
         first_ingesters: environment.first_ingesters.to_vec(),
         settings: environment.settings(),
         objects: Arc::new(environment.objects.clone()),
+        last_test_write: block::LastTestWrite::default(),
         bucket: BucketConfig { is_read_only: false, shipping_interval: Some(SHIPPING_INTERVAL) },
         lease: environment.layout.lease,
         forget_after: environment.layout.forget_after,

@@ -1,6 +1,6 @@
 //! Decides which nodes are fit to lead, from their latencies and their record. Pure.
 //!
-//! A node is slow only in comparison with the others, so where all are slow, no leadership moves. A node that was slow or did
+//! A node is slow only in comparison with the others, so where all are slow, all are fit. A node that was slow or did
 //! not answer must be well for a while before it leads again, and for twice as long after each relapse.
 
 use std::collections::BTreeMap;
@@ -21,6 +21,8 @@ const PROBATION_MIN: Duration = Duration::from_secs(10);
 const PROBATION_MAX: Duration = Duration::from_secs(300);
 /// Earlier lapses are forgotten once a node has been well for this long.
 const RECORD_KEPT: Duration = Duration::from_secs(900);
+/// How long a disk counts as slow after a slow reading. One that has just become slow reads as fast whenever a sync begins.
+const SLOW_DISK_KEPT: Duration = Duration::from_secs(3);
 
 /// How fit a node is to lead; the best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +50,8 @@ struct NodeRecord {
     well_since: Option<Instant>,
     /// How long it must be well before it leads.
     probation: Duration,
+    /// When its disk was last slow, whatever those of the others were.
+    slow_disk_at: Option<Instant>,
 }
 
 impl FitnessRecords {
@@ -79,6 +83,9 @@ impl FitnessRecords {
             if record.start != latency.start {
                 *record = NodeRecord::new(latency.start, now);
             }
+            if latency.sync >= SLOW {
+                record.slow_disk_at = Some(now);
+            }
             record.slow_rounds =
                 if is_slow(*node, &answered) { record.slow_rounds.saturating_add(1) } else { 0 };
             if record.slow_rounds >= SLOW_ROUNDS_MIN {
@@ -87,6 +94,11 @@ impl FitnessRecords {
                 record.well_since.get_or_insert(now);
             }
         }
+    }
+
+    pub(super) fn list_slow_disks(&self, now: Instant) -> Vec<NodeId> {
+        let is_slow = |record: &NodeRecord| record.slow_disk_at.is_some_and(|at| now - at < SLOW_DISK_KEPT);
+        self.0.iter().filter(|(_, record)| is_slow(record)).map(|(node, _)| *node).collect()
     }
 
     pub(super) fn fitness(&self, node: NodeId, now: Instant) -> Fitness {
@@ -102,7 +114,7 @@ impl FitnessRecords {
 
 impl NodeRecord {
     fn new(start: u64, now: Instant) -> Self {
-        Self { start, slow_rounds: 0, well_since: Some(now), probation: Duration::ZERO }
+        Self { start, slow_rounds: 0, well_since: Some(now), probation: Duration::ZERO, slow_disk_at: None }
     }
 
     fn lapse(&mut self, now: Instant) {
@@ -168,6 +180,16 @@ mod tests {
         ] {
             assert_eq!(Observer::new().after(2, own_ms, peers_ms), expected, "{own_ms}, {peers_ms:?}");
         }
+    }
+
+    #[test]
+    fn a_disk_stays_slow_through_a_fast_reading() {
+        let mut observer = Observer::new();
+        observer.after(1, 800, [Some(900), Some(2)]);
+        observer.after(2, 800, [Some(2), Some(2)]);
+        assert_eq!(observer.records.list_slow_disks(observer.now), [NodeId(1), NodeId(2)]);
+        observer.after(1, 800, [Some(2), Some(2)]);
+        assert_eq!(observer.records.list_slow_disks(observer.now), [NodeId(1)]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
 }
 
 /// Five ingesters, of which 1 to 3 hold shard 1.
-fn state() -> ControlState {
+pub(crate) fn state() -> ControlState {
     let mut state = ControlState::default();
     let settings = ClusterSettings {
         name: String::new(),
@@ -59,11 +59,20 @@ fn next(
         GroupMembers { voters: nodes(voters), learners: nodes(learners), ..GroupMembers::default() };
     let lag = |node: NodeId| Some(if behind.contains(&node.0) { 1000 } else { 0 });
     let fitness = &|_| Fitness::Well;
-    GroupView { name, node: NodeId(1), state, members: &members, lag: &lag, fitness, disk_is_full: false }
-        .next(true)
+    GroupView {
+        name,
+        node: NodeId(1),
+        state,
+        members: &members,
+        lag: &lag,
+        fitness,
+        slow_disks: &[],
+        disk_is_full: false,
+    }
+    .next(true)
 }
 
-fn report(state: &mut ControlState, epoch: u64, voters: &[u64]) {
+pub(crate) fn report(state: &mut ControlState, epoch: u64, voters: &[u64]) {
     let voters = nodes(voters).into_iter().collect();
     assert_eq!(
         state.apply(ControlCommand::ReportVoters { group: SHARD, epoch, voters }),
@@ -155,8 +164,17 @@ fn a_full_disk_leads_no_more() {
         let name = SHARD;
         let node = NodeId(1);
         let fitness = &|_| Fitness::Well;
-        GroupView { name, node, state: &state, members: &members, lag: &lag, fitness, disk_is_full: true }
-            .next(false)
+        GroupView {
+            name,
+            node,
+            state: &state,
+            members: &members,
+            lag: &lag,
+            fitness,
+            slow_disks: &[],
+            disk_is_full: true,
+        }
+        .next(false)
     };
     assert_eq!(next(&[]), MembershipStep::GiveWay(NodeId(2)));
     assert_eq!(next(&[2]), MembershipStep::GiveWay(NodeId(3)));
@@ -189,6 +207,7 @@ fn leadership_leaves_a_slow_node_at_once_and_returns_only_to_a_well_one() {
             members: &members,
             lag,
             fitness: of_node,
+            slow_disks: &[],
             disk_is_full: false,
         };
         assert_eq!(view.successor(&[3, 1, 2].map(NodeId), may_give_way), expected.map(NodeId), "{fitness:?}");
@@ -211,4 +230,31 @@ fn the_first_live_replica_that_stays_leads() {
     let epoch = state.members[&NodeId(2)].epoch;
     state.apply(ControlCommand::Expire { node: NodeId(2), epoch });
     assert_eq!(next(&state, SHARD, &[1, 2, 3], &[], &[]), MembershipStep::Rest);
+}
+
+#[test]
+fn no_leader_gives_way_by_choice_while_the_majority_has_slow_disks() {
+    use Fitness::{Slow, Well};
+    let state = state();
+    let members = GroupMembers { voters: nodes(&[1, 2, 3]), ..GroupMembers::default() };
+    for (own_fitness, slow, expected) in [
+        (Well, &[1, 2, 3][..], None),
+        (Slow, &[1, 2, 3], None),
+        (Well, &[1, 2], None),
+        (Well, &[2], Some(3)),
+        (Slow, &[1], Some(3)),
+    ] {
+        let node = NodeId(1);
+        let view = GroupView {
+            name: SHARD,
+            node,
+            state: &state,
+            members: &members,
+            lag: &|_| Some(0),
+            fitness: &|other| if other == node { own_fitness } else { Well },
+            slow_disks: &Vec::from_iter(nodes(slow)),
+            disk_is_full: false,
+        };
+        assert_eq!(view.successor(&[3, 1, 2].map(NodeId), true), expected.map(NodeId), "{slow:?}");
+    }
 }

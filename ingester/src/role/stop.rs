@@ -9,22 +9,21 @@
 //! 4. Leadership goes to others: that costs writers a redirect instead of an election.
 //! 5. A group without other voters takes writes until the workers have stopped, so its log is shipped only then.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster::ControlCommand;
+use cluster::{ControlCommand, GroupName};
 use consensus::RaftGroup;
 use discovery::kubernetes::AfterStop;
 use futures::future::join_all;
 use model::NodeId;
-use proto::control::GroupStatus;
-use session::{ClusterSession, SessionError};
+use proto::control::StatusResponse;
+use session::{ClusterSession, REPLICA_LAG_MAX, ReplicaSurvey, SessionError};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::IngesterRole;
-use crate::membership::LAG_MAX;
-use crate::peer_status::replicas_at;
+use crate::peer_status::survey_replicas;
 use crate::shipping::last_round;
 
 /// How long the others may take to be ready for the stop. Kubernetes gives a pod of the chart 300 seconds, a few of which pass
@@ -123,10 +122,10 @@ impl IngesterRole {
     /// Waits until each group here has a majority without this node, and no other node is about to stop.
     async fn wait_until_spared(&self) {
         // Groups of one or two voters gain nothing from waiting.
-        if self.needed_by(&BTreeMap::new()).is_empty() {
+        if self.needed_by(ReplicaSurvey::default()).is_empty() {
             return;
         }
-        let needed_by = || async { self.needed_by(&self.ask_peers(&self.groups()).await) };
+        let needed_by = || async { self.needed_by(self.ask_peers(&self.groups()).await) };
         let deadline = Instant::now() + PREPARE_TIMEOUT;
         let mut logged = String::new();
         while let Err(obstacle) = request_stop(&self.session, needed_by).await {
@@ -144,28 +143,32 @@ impl IngesterRole {
     }
 
     /// Returns the groups that have no majority among these peers.
-    fn needed_by(&self, peers: &BTreeMap<NodeId, Vec<GroupStatus>>) -> Vec<u32> {
-        let needed = self.groups().into_iter().filter(|group| {
-            let status = group.status();
-            let voters = status.voters.iter().copied().collect();
-            !is_spared(self.node, group.id().0, &voters, status.last_log_index.unwrap_or(0), peers)
+    fn needed_by(&self, mut survey: ReplicaSurvey) -> Vec<u32> {
+        let groups = self.groups();
+        // This node may have entries that all others lack.
+        let own = StatusResponse {
+            groups: groups.iter().map(control::group_status).collect(),
+            ..Default::default()
+        };
+        survey.add(self.node, &own);
+        let needed = groups.into_iter().filter(|group| {
+            !is_spared(self.node, GroupName::from_number(group.id().0), &group.status().voters, &survey)
         });
         needed.map(|group| group.id().0).collect()
     }
 
     /// Asks the other voters for the status of their replicas. Omits those that do not answer, and those that have left: they
     /// may answer for another moment.
-    async fn ask_peers(&self, groups: &[RaftGroup]) -> BTreeMap<NodeId, Vec<GroupStatus>> {
+    async fn ask_peers(&self, groups: &[RaftGroup]) -> ReplicaSurvey {
         let state = self.session.state();
         let voters: BTreeSet<NodeId> = groups
             .iter()
             .flat_map(|group| group.members().voters)
             .filter(|node| *node != self.node && state.members.get(node).is_some_and(|member| member.live))
             .collect();
-        let responses = join_all(voters.into_iter().map(|node| async move {
-            Some((node, replicas_at(&self.session, &self.addresses.get(node)?).await?))
-        }));
-        responses.await.into_iter().flatten().collect()
+        let addresses =
+            voters.into_iter().filter_map(|node| Some((node, self.addresses.get(node)?))).collect();
+        survey_replicas(&self.session, addresses).await
     }
 
     async fn hand_over_one(&self, group: &RaftGroup) {
@@ -176,7 +179,7 @@ impl IngesterRole {
         };
         let voters = group.members().voters.into_iter().filter(may_lead);
         // One that has just restarted may need longer to catch up than the transfer waits.
-        let lags = |node: &NodeId| group.lag_of(*node).is_none_or(|lag| lag > LAG_MAX);
+        let lags = |node: &NodeId| group.lag_of(*node).is_none_or(|lag| lag > REPLICA_LAG_MAX);
         let Some(next) = voters.min_by_key(|node| (lags(node), self.health.fitness(*node))) else { return };
         let mut leadership = group.leadership();
         if group.transfer_leader(next).await.is_ok() {
@@ -209,23 +212,11 @@ async fn request_stop<F: Future<Output = Vec<u32>>>(
 }
 
 /// Returns whether a group keeps a quorum without a node. With two voters or one it never does, so there is nothing to wait for.
-fn is_spared(
-    node: NodeId,
-    group: u32,
-    voters: &BTreeSet<NodeId>,
-    last_index: u64,
-    peers: &BTreeMap<NodeId, Vec<GroupStatus>>,
-) -> bool {
+fn is_spared(node: NodeId, group: GroupName, voters: &[NodeId], survey: &ReplicaSurvey) -> bool {
     let majority = voters.len() / 2 + 1;
     let others = voters.iter().filter(|voter| **voter != node);
-    if others.clone().count() < majority {
-        return true;
-    }
-    let reported = others.filter_map(|voter| peers.get(voter)?.iter().find(|status| status.group == group));
-    let votes = reported.filter(|status| matches!(status.state.as_str(), "leader" | "follower"));
-    let votes: Vec<u64> = votes.map(|status| status.last_log_index).collect();
-    let newest = votes.iter().copied().fold(last_index, u64::max);
-    votes.iter().filter(|index| *index + LAG_MAX >= newest).count() >= majority
+    others.clone().count() < majority
+        || others.filter(|voter| survey.is_working(group, **voter)).count() >= majority
 }
 
 #[cfg(test)]
@@ -235,19 +226,21 @@ mod tests {
     use ::tests::control::{LONG_LEASE, MemControl};
     use cluster::MemberRole;
     use proto::connect::Connector;
+    use proto::control::GroupStatus;
 
     use super::*;
 
     #[test]
     fn a_node_is_spared_by_a_majority_that_has_caught_up() {
         let check = |voters: &[u64], others: &[(u64, &str, u64)], expected: bool, why: &str| {
-            let voters: BTreeSet<NodeId> = voters.iter().copied().map(NodeId).collect();
-            let peers = others.iter().map(|(node, state, last_log_index)| {
-                let state = (*state).to_owned();
-                let last_log_index = *last_log_index;
-                (NodeId(*node), vec![GroupStatus { group: 7, state, last_log_index, ..Default::default() }])
-            });
-            assert_eq!(is_spared(NodeId(1), 7, &voters, 1000, &peers.collect()), expected, "{why}");
+            let voters: Vec<NodeId> = voters.iter().copied().map(NodeId).collect();
+            let mut survey = ReplicaSurvey::default();
+            for &(node, state, last_log_index) in others.iter().chain(&[(1, "follower", 1000)]) {
+                let replica =
+                    GroupStatus { group: 7, state: state.to_owned(), last_log_index, ..Default::default() };
+                survey.add(NodeId(node), &StatusResponse { groups: vec![replica], ..Default::default() });
+            }
+            assert_eq!(is_spared(NodeId(1), GroupName::from_number(7), &voters, &survey), expected, "{why}");
         };
         check(&[1, 2, 3], &[(2, "leader", 1000), (3, "follower", 990)], true, "both others are there");
         check(&[1, 2, 3], &[(2, "leader", 1000)], false, "one does not answer");

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use block::{IndexVersion, SeriesEncoding};
+use block::{IndexVersion, LastTestWrite, SeriesEncoding};
 use cluster::ClusterLevel;
 use head::HeadStats;
 use storage::{MemoryAccount, PriorityReservation};
@@ -39,6 +39,8 @@ pub(crate) struct BlockBuilds {
     /// The memory that one permit stands for.
     permit_bytes: u64,
     memory: Arc<MemoryAccount>,
+    /// No block is built while it has failed.
+    pub(crate) last_test_write: LastTestWrite,
 }
 
 /// The right to build one block, with its memory.
@@ -51,7 +53,17 @@ impl BlockBuilds {
     /// Creates the permits of a node whose heads have this memory limit.
     pub(crate) fn new(heads_bytes_max: u64, memory: Arc<MemoryAccount>) -> Self {
         let permit_bytes = heads_bytes_max / 100 * HEADS_PERCENT / u64::from(BUILDS_MAX);
-        Self { permits: Arc::new(Semaphore::new(BUILDS_MAX as usize)), permit_bytes, memory }
+        Self {
+            permits: Arc::new(Semaphore::new(BUILDS_MAX as usize)),
+            permit_bytes,
+            memory,
+            last_test_write: LastTestWrite::default(),
+        }
+    }
+
+    /// Makes builds depend on the test writes to the bucket.
+    pub(crate) fn following(self, last_test_write: LastTestWrite) -> Self {
+        Self { last_test_write, ..self }
     }
 
     /// Waits until a head's block may be built. A large build runs alone, however large: only publishing frees a head.

@@ -82,6 +82,8 @@ pub(super) enum StepError {
     Head(#[from] head::HeadError),
     #[error("cannot build or upload the block")]
     Block(#[from] BlockError),
+    #[error("cannot build or upload the block")]
+    Unwritable(#[from] block::FailedTestWrite),
     #[error("catalogue")]
     Publish(#[from] session::SessionError),
     #[error("shard log")]

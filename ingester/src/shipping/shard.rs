@@ -78,7 +78,10 @@ pub(super) async fn ship_once(
     compare_with_bucket(bucket, replica, &compared).await;
     // The fence refuses the round if the comparison found old disks.
     compared.cancel();
-    ShardShipper::new(bucket, replica, compared).ship().await
+    // No retry follows, and the bucket may have recovered since its last test.
+    let mut bucket = bucket.clone();
+    bucket.last_test_write = block::LastTestWrite::default();
+    ShardShipper::new(&bucket, replica, compared).ship().await
 }
 
 /// Tells the fence if the bucket has an entry that the group lacks.
@@ -222,6 +225,8 @@ impl ShardShipper {
         let group = &self.replica.group;
         // The copy would take the room that publishing needs.
         group.check_room()?;
+        // Otherwise each retry would copy the whole head.
+        self.bucket.last_test_write.check()?;
         let dropped_until_ms = self.replica.head().dropped_until_ms();
         group.keep_log_after(group.applied_index());
         let snapshot = group.export_snapshot().await?;

@@ -11,7 +11,7 @@ use api::{
     SeriesLimits, ShardStatus,
 };
 use async_trait::async_trait;
-use cluster::{BlockState, ClusterMember, ControlState, GroupPlacement, MemberRole};
+use cluster::{BlockState, ClusterMember, ControlState, GroupName, GroupPlacement, MemberRole, ReplicaFault};
 use futures::future::join_all;
 use model::{NodeId, ShardId, TimestampMs};
 use proto::connect::Connector;
@@ -19,7 +19,7 @@ use proto::control::control_client::ControlClient;
 use proto::control::{
     GroupStatus, MemberSoftware, NodeHealth, ReceiverProgress, StatusRequest, StatusResponse,
 };
-use session::ClusterSession;
+use session::{ClusterSession, ReplicaSurvey};
 use storage::StorageError;
 
 use super::limits;
@@ -42,16 +42,20 @@ pub(crate) struct ClusterOverview {
 
 /// Returns the status of a cluster, from its control state and a fresh report of each ingester.
 pub async fn cluster_status(state: &ControlState, connector: &Connector) -> ClusterStatus {
-    let IngesterReports { mut replicas, mut health, software, next_level, mut warnings, silent } =
+    let IngesterReports { mut replicas, mut health, software, next_level, mut warnings, silent, survey } =
         ask_all(state, connector).await;
     // Without a majority no membership expires, so the state still has dead ingesters as live.
     let voters = state.control.known_voters();
     let answering = voters.iter().filter(|node| state.is_live(**node) && !silent.contains(node)).count();
-    let missing_redundancy = if answering > 0 && 2 * answering <= voters.len() {
-        state.with_members_down(&silent).missing_redundancy()
-    } else {
-        state.missing_redundancy()
+    let lacks_majority = answering > 0 && 2 * answering <= voters.len();
+    let corrected = lacks_majority.then(|| state.with_members_down(&silent));
+    let known = corrected.as_ref().unwrap_or(state);
+    // Each transfer of leadership has a candidate for a moment, which is no reason for a warning.
+    let find_fault = |group, node| {
+        survey.find_own_fault(known, group, node).filter(|fault| *fault != ReplicaFault::NotFollowing)
     };
+    let missing_redundancy = known.missing_redundancy_with(&find_fault);
+    mark_faults(state, &survey, &mut replicas);
     warnings.extend(missing_redundancy.as_ref().map(ToString::to_string));
     let ingesters = state.members.values().filter(|member| member.role == MemberRole::Ingester);
     let control = ingesters.map(|member| replica(state, CONTROL_GROUP, member.node, &mut replicas)).collect();
@@ -100,6 +104,19 @@ struct IngesterReports {
     /// One warning per ingester that did not answer, and those of the control leader.
     warnings: Vec<String>,
     silent: Vec<NodeId>,
+    survey: ReplicaSurvey,
+}
+
+/// Says of each voter that does not work why.
+fn mark_faults(state: &ControlState, survey: &ReplicaSurvey, replicas: &mut ReplicaStatuses) {
+    for ((number, node), replica) in replicas {
+        let group = GroupName::from_number(*number);
+        let is_voter =
+            state.placement(group).is_some_and(|placement| placement.known_voters().contains(node));
+        if is_voter && let Some(fault) = survey.find_fault(group, *node) {
+            fault.describe(1).clone_into(&mut replica.fault);
+        }
+    }
 }
 
 async fn ask(connector: &Connector, ingester: &ClusterMember) -> Result<StatusResponse, ReportError> {
@@ -117,6 +134,7 @@ async fn ask_all(state: &ControlState, connector: &Connector) -> IngesterReports
     for (ingester, response) in ingesters.into_iter().zip(responses) {
         match response {
             Ok(status) => {
+                reported.survey.add(ingester.node, &status);
                 let of_node = |group: GroupStatus| ((group.group, ingester.node), raft(group));
                 reported.replicas.extend(status.groups.into_iter().map(of_node));
                 reported.health.extend(status.health.map(|health| (ingester.node, to_health(state, health))));
@@ -188,6 +206,7 @@ fn raft(group: GroupStatus) -> RaftStatus {
         series: group.series,
         samples: group.samples,
         reason: group.reason,
+        fault: String::new(),
         receivers: group.receivers.into_iter().map(to_receiver).collect(),
     }
 }

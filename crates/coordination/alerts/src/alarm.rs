@@ -24,11 +24,12 @@ pub enum Alarm {
     DiskAlmostFull,
     RedundancyLost,
     RemoteWriteBehind,
+    ShardWithoutLeader,
 }
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::ControlGroupUnavailable,
         Self::RulesNotEvaluated,
         Self::RulesFailing,
@@ -42,6 +43,7 @@ impl Alarm {
         Self::DiskAlmostFull,
         Self::RedundancyLost,
         Self::RemoteWriteBehind,
+        Self::ShardWithoutLeader,
     ];
     /// How long a process must be without the control group before it raises [`Alarm::ControlGroupUnavailable`].
     pub const OUTAGE_ALARM_DELAY_MS: i64 = 120_000;
@@ -62,6 +64,7 @@ impl Alarm {
             Self::DiskAlmostFull => "NornDiskAlmostFull",
             Self::RedundancyLost => "NornRedundancyLost",
             Self::RemoteWriteBehind => "NornRemoteWriteBehind",
+            Self::ShardWithoutLeader => "NornShardWithoutLeader",
         }
     }
 
@@ -101,8 +104,9 @@ impl Alarm {
             Self::RemoteWriteBehind => "Stored samples do not reach a receiver of remote write.",
             Self::DiskAlmostFull => "The disk of an ingester is almost full.",
             Self::RedundancyLost => {
-                "An ingester is down, and the cluster would not survive the loss of another."
+                "An ingester is down or stuck, and the cluster would not survive the loss of another."
             }
+            Self::ShardWithoutLeader => "Writes and queries have stopped, because a shard has no leader.",
         }
     }
 

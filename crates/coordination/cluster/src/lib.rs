@@ -71,7 +71,7 @@ pub use placement::{GroupName, GroupPlacement};
 pub use pushed::{GroupPush, PushedChange, PushedGroups};
 pub use query_blocks::QueryBlock;
 pub use recovery::{RecoveryOrigin, ShardSeed, ShippedLogEnd};
-pub use redundancy::{LostRedundancy, MissingRedundancy, STANDALONE};
+pub use redundancy::{LostRedundancy, MissingRedundancy, ReplicaFault, STANDALONE};
 pub use retention::{ClusterRetention, RetentionRules};
 pub use scrape_jobs::{DiscoveredJobs, ScrapeJobKey};
 pub use scrape_zones::TargetCounts;

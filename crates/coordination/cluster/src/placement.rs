@@ -22,6 +22,13 @@ pub enum GroupName {
     Shard(ShardId),
 }
 
+impl GroupName {
+    /// Returns the group with a number of Raft: 0 is the control group, and the others are shards.
+    pub fn from_number(number: u32) -> Self {
+        if number == 0 { Self::Control } else { Self::Shard(ShardId(number)) }
+    }
+}
+
 impl fmt::Display for GroupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -16,11 +16,16 @@
 //!
 //! The load of a replica is its number of slots: series are spread evenly over slots. A node takes part in one move at a time.
 
+mod hung_disks;
+mod transfer;
+
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{NodeId, ShardId};
 
+pub use self::hung_disks::HungDisks;
+pub use self::transfer::plan_transfer;
 use crate::placement::{GroupName, GroupPlacement};
 use crate::room::{Footprint, IngesterRoom, RoomLedger, RoomReports, RoomShortage};
 use crate::{ClusterMember, ControlCommand, ControlState, MemberRole, ShardMap};

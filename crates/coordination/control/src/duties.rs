@@ -5,14 +5,16 @@
 mod key_rule;
 mod level;
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use cluster::command::FirstIngester;
 use cluster::{ClusterLevel, ControlCommand, ControlState, MemberRole, SeriesLimits, ShardMap, planner};
 use consensus::ConsensusError;
+use model::NodeId;
 use session::MedianSetting;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -36,6 +38,8 @@ pub struct DutyConfig {
     pub forget_after: Duration,
     /// The series limits from this node's configuration; `None` if it asks for no change.
     pub limits: Arc<ArcSwapOption<SeriesLimits>>,
+    /// For how long the disks of ingesters have hung, by the latest survey of the replicas.
+    pub hung_disks: Arc<ArcSwap<BTreeMap<NodeId, Duration>>>,
     /// The ingesters that must join before the shards are placed.
     pub first_ingesters: Vec<FirstIngester>,
 }
@@ -162,7 +166,9 @@ impl ControlLeader {
         let replace_after = self.plane.leases.median_duration(state, MedianSetting::ReplaceAfterMs);
         let replace_after = replace_after.unwrap_or(self.config.replace_after);
         let is_lost = |node| away.get(&node).is_some_and(|away| *away >= replace_after);
-        let plan = planner::plan(state, &self.plane.leases.rooms(state), &is_lost);
+        let durations = self.config.hung_disks.load();
+        let hung_disks = planner::HungDisks { durations: &durations, replace_after };
+        let plan = hung_disks.plan(state, &self.plane.leases.rooms(state), &is_lost);
         self.plane.waits.note_repairs(plan.waiting);
         for change in &plan.commands {
             info!(?change, "placing replicas");

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::http::StatusCode;
-use block::ObjectStoreConfig;
+use block::{LastTestWrite, ObjectStoreConfig};
 use cluster::MemberRole;
 use object_store::ObjectStore;
 use proto::guard::CallGuard;
@@ -99,11 +99,13 @@ async fn serve(mut settings: ProcessSettings, manual: Manual) -> Result<(), Fata
     }
     let memory = memory_account::create(&context)?;
     let request_pool = request_pool::create(settings.request_memory_bytes_max, &memory, &context);
+    let (objects, last_test_write) = open_objects(&settings, &context)?;
     let process = roles::ProcessContext {
         http_address: http_address.clone(),
         grpc_address,
         early_grpc: grpc.as_ref().map(second_handle).transpose()?,
-        objects: open_objects(&settings, &context)?,
+        objects,
+        last_test_write,
         memory,
         request_pool: request_pool.clone(),
         admission: admission.clone(),
@@ -298,17 +300,16 @@ fn hold_data_dir(settings: &ProcessSettings) -> Result<Option<DataDir>, FatalErr
 fn open_objects(
     settings: &ProcessSettings,
     context: &ServiceContext,
-) -> Result<Option<Arc<dyn ObjectStore>>, FatalError> {
+) -> Result<(Option<Arc<dyn ObjectStore>>, LastTestWrite), FatalError> {
     let to_error = |error| FatalError::usage(format!("object store: {error}"));
-    let Some(config) = &settings.objects else { return Ok(None) };
+    let untested = |store| Ok((store, LastTestWrite::default()));
+    let Some(config) = &settings.objects else { return untested(None) };
     if settings.bucket.is_read_only {
-        return block::open_store(config)
-            .map(ingester::bucket::GuardedStore::read_only)
-            .map(Some)
-            .map_err(to_error);
+        let store = block::open_store(config).map_err(to_error)?;
+        return untested(Some(ingester::bucket::GuardedStore::read_only(store)));
     }
     let ObjectStoreConfig::S3(s3) = config else {
-        return block::open_store(config).map(Some).map_err(to_error);
+        return untested(Some(block::open_store(config).map_err(to_error)?));
     };
     let bucket = block::open_bucket(s3).map_err(to_error)?;
     // Other roles only read.
@@ -319,5 +320,6 @@ fn open_objects(
         let owner = format!("{}-{}", settings.mode.as_str(), settings.node.name);
         crate::bucket_watch::start(Arc::clone(&bucket), owner, context);
     }
-    Ok(Some(bucket))
+    let last_test_write = bucket.last_test_write();
+    Ok((Some(bucket), last_test_write))
 }

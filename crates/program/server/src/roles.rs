@@ -50,6 +50,7 @@ pub(crate) struct ProcessContext {
     pub(crate) early_grpc: Option<TcpListener>,
     /// `None` for roles that touch no objects.
     pub(crate) objects: Option<Arc<dyn ObjectStore>>,
+    pub(crate) last_test_write: block::LastTestWrite,
     pub(crate) memory: Arc<storage::MemoryAccount>,
     pub(crate) request_pool: Arc<storage::RequestPool>,
     pub(crate) admission: crate::admission::Admission,

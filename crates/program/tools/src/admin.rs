@@ -14,7 +14,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use api::ClusterStatus;
-use cluster::{ClusterMember, ControlCommand, ControlState, MemberRole};
+use cluster::{ClusterMember, ControlCommand, ControlState, MemberRole, planner};
 use model::{NodeId, ShardId};
 use server::fatal::FatalError;
 use tokio::time::Instant;
@@ -86,6 +86,25 @@ pub(crate) fn drain(flags: &DrainFlags) -> Result<(), FatalError> {
     })
 }
 
+/// Returns the preferred leaders to set so that `target` leads a shard for good, or why it would not.
+fn plan_transfer(
+    state: &ControlState,
+    shard: ShardId,
+    target: &ClusterMember,
+) -> Result<Vec<(ShardId, NodeId)>, FatalError> {
+    let placement = state.shard_map.shards.get(&shard);
+    let obstacle = if !placement.is_some_and(|placement| placement.replicas.contains(&target.node)) {
+        "it does not vote on that shard"
+    } else if !target.live || target.draining {
+        "it is down, or drains"
+    } else if let Some(changes) = planner::plan_transfer(state, shard, target.node) {
+        return Ok(changes);
+    } else {
+        "it would lead more shards than the others, and the leaders would be spread again"
+    };
+    Err(FatalError::failed(format!("{} cannot lead shard {shard}: {obstacle}", target.name)))
+}
+
 struct AdminClient<'a> {
     contact: ClusterContact,
     cluster: &'a ClusterAddressFlags,
@@ -118,27 +137,38 @@ impl AdminClient<'_> {
     }
 
     async fn transfer(&self, flags: &LeadFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
-        let state = self.contact.state().await?;
         let shard = ShardId(flags.shard);
-        let node = ingester(&state, &flags.node)?.node;
-        self.contact.propose(&state, &ControlCommand::PreferLeader { shard, node }).await?;
         let deadline = Instant::now() + LEAD_TIMEOUT;
         while Instant::now() < deadline {
-            let status = self.status().await?;
-            let of_shard = status.shards.iter().find(|status| status.shard == shard.0);
-            let reported =
-                of_shard.and_then(|status| status.replicas.iter().find(|replica| replica.node == node.0));
-            if reported.and_then(|replica| replica.raft.as_ref()).is_some_and(|raft| raft.state == "leader") {
+            // The planner may act between two commands, so each round plans anew.
+            let state = self.contact.state().await?;
+            let target = ingester(&state, &flags.node)?;
+            let changes = plan_transfer(&state, shard, target)?;
+            if changes.is_empty() && self.is_leader(&state, shard, target.node).await {
                 writeln!(out, "{} leads shard {shard}", flags.node)?;
                 return Ok(());
+            }
+            for (changed, node) in changes {
+                self.contact.propose(&state, &ControlCommand::PreferLeader { shard: changed, node }).await?;
+                if let Some(successor) = state.members.get(&node).filter(|_| changed != shard) {
+                    writeln!(out, "{} takes shard {changed} in exchange", successor.name)?;
+                }
             }
             tokio::time::sleep(ROUND).await;
         }
         let text = format!(
-            "{} is preferred as leader of shard {shard} and does not lead yet: see norn admin lag",
+            "{} is preferred as leader of shard {shard} and does not lead yet: see norn admin lag, and norn top for slow disks",
             flags.node
         );
         Err(FatalError::failed(text).into())
+    }
+
+    async fn is_leader(&self, state: &ControlState, shard: ShardId, node: NodeId) -> bool {
+        let status = querier::cluster_status(state, &self.contact.connector).await;
+        let of_shard = status.shards.iter().find(|status| status.shard == shard.0);
+        of_shard
+            .and_then(|status| tables::leader(&status.replicas))
+            .is_some_and(|leader| leader.node == node.0)
     }
 
     async fn replace(&self, flags: &NodeFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {

@@ -22,6 +22,7 @@ impl WindowCutter {
         window: SealedWindow,
         command: impl FnOnce(Box<BlockMeta>) -> ControlCommand,
     ) -> Result<(), StepError> {
+        self.builds.last_test_write.check()?;
         let began = Instant::now();
         let block = self.build(Arc::clone(&head), id, window).await?;
         let meta = match block::upload_merged(self.objects.as_ref(), &block).await {

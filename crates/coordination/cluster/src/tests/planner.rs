@@ -519,3 +519,37 @@ fn a_cluster_with_one_replica_says_so_and_grows_when_the_ingesters_ask_for_three
     assert_eq!(bench.replicas(), [(1, 2), (2, 2), (3, 2)].into());
     assert_eq!(bench.state.missing_redundancy(), None);
 }
+
+#[test]
+fn the_planner_does_not_undo_a_transfer() {
+    for (ingesters, shards) in [(3, 1), (3, 3), (3, 4), (5, 5), (6, 12)] {
+        let mut bench = PlannedCluster::new(&zones(ingesters), shards);
+        bench.run();
+        let spread = bench.state.clone();
+        let mut transfers = 0;
+        for (&shard, placement) in &spread.shard_map.shards {
+            for &node in &placement.replicas[1..] {
+                let Some(changes) = planner::plan_transfer(&spread, shard, node) else { continue };
+                bench.state = spread.clone();
+                for (shard, node) in changes {
+                    bench.state.apply(ControlCommand::PreferLeader { shard, node });
+                }
+                assert_eq!(planner::plan_transfer(&bench.state, shard, node), Some(Vec::new()));
+                bench.run();
+                assert_eq!(bench.state.shard_map.shards[&shard].replicas[0], node, "{ingesters}, {shards}");
+                transfers += 1;
+            }
+        }
+        assert!(
+            transfers == shards * 2 || ingesters > 3,
+            "an exchange always helps where all hold everything"
+        );
+    }
+}
+
+#[test]
+fn a_transfer_that_would_not_last_is_refused() {
+    let mut bench = PlannedCluster::new(&zones(3), 1);
+    bench.drain(2);
+    assert_eq!(planner::plan_transfer(&bench.state, ShardId(1), NodeId(2)), None);
+}

@@ -52,6 +52,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         first_ingesters: settings.cluster.first_ingesters.clone(),
         settings: cluster_settings(settings)?,
         objects: builder.objects(),
+        last_test_write: builder.process.last_test_write.clone(),
         bucket: settings.bucket,
         lease: IngesterConfig::LEASE,
         forget_after: IngesterConfig::FORGET_AFTER,

@@ -55,6 +55,11 @@ pub(crate) fn leader(replicas: &[ReplicaStatus]) -> Option<&ReplicaStatus> {
     leaders.max_by_key(|(_, raft)| raft.term).map(|(replica, _)| replica)
 }
 
+/// Returns whether a replica has answered, and has no fault.
+pub(crate) fn is_working(replica: &ReplicaStatus) -> bool {
+    replica.raft.as_ref().is_some_and(|raft| raft.fault.is_empty())
+}
+
 /// Returns whether an ingester reported the status of its replicas.
 fn responds(status: &ClusterStatus, node: u64) -> bool {
     groups(status)
@@ -154,7 +159,7 @@ fn state(status: &ClusterStatus, shard: &ShardStatus) -> &'static str {
         "unavailable"
     } else if !shard.settled {
         "changing"
-    } else if shard.replicas.iter().any(|replica| !replica.live || replica.raft.is_none()) {
+    } else if shard.replicas.iter().any(|replica| !replica.live || !is_working(replica)) {
         "degraded"
     } else if status.lacks_redundancy && shard.replicas.len() < REPLICAS as usize {
         "under-replicated"
@@ -343,6 +348,9 @@ mod tests {
         assert_eq!(state(&status(), &shard), "degraded");
         shard.replicas[2] = replica(3, "follower", 4, 9);
         assert_eq!(state(&status(), &shard), "settled");
+        let mut hung = shard.clone();
+        hung.replicas[2].raft.as_mut().expect("it answers").fault = "has a hung disk".to_owned();
+        assert_eq!(state(&status(), &hung), "degraded");
         shard.replicas[0].raft = None;
         assert_eq!(state(&status(), &shard), "unavailable");
     }

@@ -13,7 +13,7 @@ use server::access;
 use tokio::time::Instant;
 
 use super::Finding;
-use crate::admin::tables::leader;
+use crate::admin::tables::{is_working, leader};
 use crate::cli::DoctorFlags;
 use crate::contact::ClusterContact;
 
@@ -74,13 +74,15 @@ fn judge(flags: &DoctorFlags, state: &ControlState, status: &ClusterStatus) -> V
         let mut absent = placement.known_voters().to_vec();
         absent.retain(|node| !voters.iter().any(|replica| replica.node == node.0 && is_working(replica)));
         let working = placement.known_voters().len() - absent.len();
+        let has_leader = leader(&voters).is_some() && working * 2 > placement.known_voters().len();
         if working <= placement.known_voters().len() / 2 + 1 {
             // One that merely waits for a leader is not what has to be repaired.
-            absent
-                .retain(|node| !voters.iter().any(|replica| replica.node == node.0 && is_candidate(replica)));
+            absent.retain(|node| {
+                has_leader || !voters.iter().any(|replica| replica.node == node.0 && is_candidate(replica))
+            });
             needed.extend(absent);
         }
-        if leader(&voters).is_none() || working * 2 <= placement.known_voters().len() {
+        if !has_leader {
             leaderless.push(group);
         } else if working < placement.known_voters().len() {
             degraded.push(group);
@@ -108,10 +110,6 @@ fn judge(flags: &DoctorFlags, state: &ControlState, status: &ClusterStatus) -> V
     findings
 }
 
-fn is_working(replica: &ReplicaStatus) -> bool {
-    replica.raft.as_ref().is_some_and(|raft| matches!(raft.state.as_str(), "leader" | "follower"))
-}
-
 fn is_candidate(replica: &ReplicaStatus) -> bool {
     replica.raft.as_ref().is_some_and(|raft| raft.state == "candidate")
 }
@@ -124,7 +122,7 @@ fn refuse_restart(state: &ControlState, needed: &BTreeSet<NodeId>) -> Finding {
     });
     Finding::failure(
         format!(
-            "replicas on {} are down, so no other ingester can restart without an outage",
+            "replicas on {} are down or stuck, so no other ingester can restart without an outage",
             list_names(names)
         ),
         "start or replace what is down first. If a Helm upgrade is the cure, add --set doctor.allowDegraded=true to it",

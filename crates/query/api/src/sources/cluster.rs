@@ -74,6 +74,9 @@ pub struct RaftStatus {
     /// Why it has stopped; empty while it runs.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// Why this voter does not work, such as `has a hung disk`; empty if it works, and for a replica without a vote.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub fault: String,
     /// The receivers to which its shard sends from storage.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub receivers: Vec<ReceiverStatus>,
