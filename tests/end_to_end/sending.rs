@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::Router;
@@ -213,10 +213,101 @@ async fn an_echo_of_samples_in_blocks_is_not_sent_again() {
         .await;
 }
 
+/// Serves a foreign receiver or a proxy, and returns its address.
+async fn serve(router: Router) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    tokio::spawn(axum::serve(listener, router).into_future());
+    address
+}
+
+fn decode(body: &[u8]) -> Result<WriteRequest, prost::DecodeError> {
+    let body = snap::raw::Decoder::new().decompress_vec(body).expect("it is compressed");
+    WriteRequest::decode(body.as_slice())
+}
+
+/// Serves a receiver of remote write 1.0 that reports no counts and refuses an empty request. Of other requests it stores all
+/// but the series `invalid`. Returns its address, and how many samples have arrived.
+async fn start_strict_receiver() -> (String, Arc<AtomicUsize>) {
+    let arrived = Arc::new(AtomicUsize::new(0));
+    let shared = Arc::clone(&arrived);
+    let answer = move |headers: axum::http::HeaderMap, body: Bytes| async move {
+        if headers["content-type"] != "application/x-protobuf" {
+            return StatusCode::NO_CONTENT;
+        }
+        let Some(request) = decode(&body).ok().filter(|request| *request != WriteRequest::default()) else {
+            return StatusCode::BAD_REQUEST;
+        };
+        shared
+            .fetch_add(request.timeseries.iter().map(|series| series.samples.len()).sum(), Ordering::Relaxed);
+        let has_invalid = request.timeseries.iter().any(|series| series.labels[0].value == "invalid");
+        if has_invalid { StatusCode::BAD_REQUEST } else { StatusCode::NO_CONTENT }
+    };
+    (serve(Router::new().fallback(answer)).await, arrived)
+}
+
+#[tokio::test]
+async fn a_receiver_without_counts_gets_each_sample_once_even_where_one_with_counts_was() {
+    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
+    let send_to = |address: &str| {
+        let mut entry = receiver("hub", address, "0s");
+        entry["protobuf_message"] = json!("io.prometheus.write.v2.Request");
+        configure(near.path(), "east", &[entry])
+    };
+    let port = free_ports(1);
+    let norn = NornProcess::standalone(near.path(), port, &[&send_to(&hub.address)]).await;
+    let remote = RemoteWriter::new(&norn.address);
+    let first_ms = write(&remote, exact_now_ms()).await;
+    wait_for_samples(&hub.api(), &[first_ms]).await;
+    // The hub refuses this sample. Its span shows when all before it is committed, so the restart repeats nothing.
+    let conflict = |value| [series("conflict", &[("region", "east")], vec![(first_ms, value)])];
+    until("an acknowledgement", async || RemoteWriter::new(&hub.address).write(&conflict(1.0)).await).await;
+    until("an acknowledgement", async || remote.write(&conflict(2.0)).await).await;
+    wait_for_status(&norn.api(), "/0/skipped/1", Some(json!(first_ms))).await;
+    drop(norn);
+
+    let (address, arrived) = start_strict_receiver().await;
+    let norn = NornProcess::standalone(near.path(), port, &[&send_to(&address)]).await;
+    let now_ms = exact_now_ms();
+    let mixed = ["invalid", "valid"].map(|name| series(name, &[], vec![(now_ms, 1.0)]));
+    until("an acknowledgement", async || remote.write(&mixed).await).await;
+    wait_for_status(&norn.api(), "/0/skipped/1", Some(json!(now_ms))).await;
+    let time = jiff::Timestamp::from_millisecond(now_ms).expect("a time");
+    wait_for_log(&norn, &format!("start={time} end={time}")).await;
+    write(&remote, exact_now_ms()).await;
+    until("each sample once", async || {
+        let count = arrived.load(Ordering::Relaxed);
+        if count == mixed.len() + SERIES { Ok(()) } else { Err(format!("{count} samples")) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn one_broken_backend_of_three_skips_nothing() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [requests, stored] = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
+    let shared = Arc::clone(&stored);
+    let balance = move |body: Bytes| async move {
+        if requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(3) {
+            return StatusCode::BAD_REQUEST;
+        }
+        shared.fetch_add(decode(&body).expect("remote write 1.0").timeseries.len(), Ordering::Relaxed);
+        StatusCode::NO_CONTENT
+    };
+    let mut entry = receiver("pool", &serve(Router::new().fallback(balance)).await, "0s");
+    entry["queue_config"]["max_samples_per_send"] = json!(4);
+    let config = configure(dir.path(), "east", &[entry]);
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[&config]).await;
+    write(&RemoteWriter::new(&norn.address), exact_now_ms()).await;
+    let line = format!("norn_remote_write_samples_sent_total{{remote_name=\"pool\"}} {SERIES}");
+    wait_for_metric(&norn.api(), &line).await;
+    assert_eq!(stored.load(Ordering::Relaxed), SERIES);
+}
+
 /// Answers as a Prometheus without native histograms does.
 async fn refuse_histograms(body: Bytes) -> (StatusCode, &'static str) {
-    let body = snap::raw::Decoder::new().decompress_vec(&body).expect("it is compressed");
-    let request = WriteRequest::decode(body.as_slice()).expect("remote write 1.0");
+    let request = decode(&body).expect("remote write 1.0");
     if request.timeseries.iter().all(|series| series.histograms.is_empty()) {
         return (StatusCode::NO_CONTENT, "");
     }
@@ -226,9 +317,7 @@ async fn refuse_histograms(body: Bytes) -> (StatusCode, &'static str) {
 #[tokio::test]
 async fn refused_histograms_hold_up_nothing_else() {
     let dir = tempfile::tempdir().expect("a directory");
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("it is bound").to_string();
-    tokio::spawn(axum::serve(listener, Router::new().fallback(refuse_histograms)).into_future());
+    let address = serve(Router::new().fallback(refuse_histograms)).await;
     let config = configure(dir.path(), "east", &[receiver("old", &address, "0s")]);
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &[&config]).await;
     let now_ms = exact_now_ms();
@@ -331,16 +420,14 @@ async fn start_proxy(hub: &NornProcess) -> (String, Arc<AtomicU16>) {
     let client = reqwest::Client::new();
     let answer = move |headers: axum::http::HeaderMap, body: Bytes| async move {
         if let Ok(own) = StatusCode::from_u16(shared.load(Ordering::Relaxed)) {
-            return (own, Html("<html><title>the proxy's page</title>")).into_response();
+            let page = if own == StatusCode::ACCEPTED { "" } else { "<html><title>the proxy's page</title>" };
+            return (own, Html(page)).into_response();
         }
         let response = client.post(url).headers(headers).body(body).send().await.expect("the hub runs");
         (response.status(), response.headers().clone(), response.bytes().await.expect("a body"))
             .into_response()
     };
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("it is bound").to_string();
-    tokio::spawn(axum::serve(listener, Router::new().fallback(answer)).into_future());
-    (address, status)
+    (serve(Router::new().fallback(answer)).await, status)
 }
 
 #[tokio::test]
@@ -362,8 +449,7 @@ async fn the_answers_of_a_proxy_move_no_position() {
 
     status.store(400, Ordering::Relaxed);
     let first_ms = write(&remote, exact_now_ms()).await;
-    let reason =
-        "even an empty request is refused: server returned HTTP status 400 Bad Request: the proxy's page";
+    let reason = "even a request without samples is refused: server returned HTTP status 400 Bad Request: the proxy's page";
     wait_for_log(&norn, reason).await;
     assert!(run_doctor().await.contains(&format!("warn  receivers: hub: {reason}")));
     // The hub has never answered, so this could also be a receiver of remote write 1.0.
@@ -377,10 +463,10 @@ async fn the_answers_of_a_proxy_move_no_position() {
     wait_for_samples(&hub.api(), &[first_ms, second_ms]).await;
 
     drop(norn);
-    status.store(204, Ordering::Relaxed);
+    status.store(202, Ordering::Relaxed);
     let norn = NornProcess::standalone(near.path(), port, &[&config]).await;
     let third_ms = write(&remote, exact_now_ms()).await;
-    wait_for_log(&norn, "204 No Content without the counts").await;
+    wait_for_log(&norn, "even an invalid request is accepted with 202").await;
     status.store(0, Ordering::Relaxed);
     wait_for_samples(&hub.api(), &[first_ms, second_ms, third_ms]).await;
 }
@@ -407,6 +493,25 @@ pub(crate) async fn run_order(grpc: &str, words: &str, start_ms: i64, end_ms: i6
         .arg(format!("--start={}", start_ms as f64 / 1000.0))
         .arg(format!("--end={}", end_ms as f64 / 1000.0));
     run_command(command).await
+}
+
+#[tokio::test]
+async fn a_time_that_is_surely_a_mistake_is_refused() {
+    let address = format!("--cluster.address=127.0.0.1:{}", free_ports(1));
+    for (times, expected) in [
+        ("--start=20260301", "before 2002"),
+        ("--start=7", "before 2002"),
+        ("--start=2d --end=0800", "before 2002"),
+        ("--start=1772352000000", "milliseconds"),
+        ("--start=2026-03-01 --end=2026-03-01", "give the next day"),
+    ] {
+        for order in ["resend", "skip"] {
+            let mut command = norn_command();
+            command.args(["admin", order, "hub", &address]).args(times.split(' '));
+            let error = run_command(command).await.expect_err(times);
+            assert!(error.contains(expected), "{order} {times}: {error}");
+        }
+    }
 }
 
 #[tokio::test]

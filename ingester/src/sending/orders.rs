@@ -9,6 +9,7 @@ use peers::PeerAddresses;
 use proto::control::sending_server::Sending;
 use proto::control::{SpanRequest, SpanResponse};
 use proto::error::{not_leader, status};
+use remote_write_client::format_time;
 use tonic::{Request, Response, Status};
 use tracing::info;
 
@@ -58,7 +59,9 @@ impl SendingService {
             return Err(status(ErrorKind::LimitExceeded, text));
         }
         let index = propose_change(&replica, &receiver, change).await.map_err(refusal)?;
-        info!(shard, remote = receiver, ?change, "an operator has changed what is sent");
+        let order = if matches!(change, PositionChange::Skip(..)) { "skip" } else { "resend" };
+        let [start, end] = [start_ms, end_ms].map(TimestampMs).map(format_time);
+        info!(shard, remote = receiver, order, start, end, "an operator has changed what is sent");
         Ok(Response::new(SpanResponse { index }))
     }
 }

@@ -12,7 +12,7 @@ use consensus::ConsensusError;
 use head::HeadError;
 use model::{ShardId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
-use remote_write_client::DirectClient;
+use remote_write_client::{DirectClient, format_time};
 use service::Backoff;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -107,6 +107,12 @@ impl ReceiverSender {
         Self { shard, client, label, kind, failure: Mutex::default() }
     }
 
+    /// Returns the sender for a changed configuration. It keeps the failure, so that a reload resolves no alarm.
+    pub(super) fn with_client(&self, client: Arc<DirectClient>) -> Self {
+        let failure = Mutex::new(self.last_failure());
+        Self { failure, ..Self::new(Arc::clone(&self.shard), client, self.kind) }
+    }
+
     /// Runs until it is stopped.
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) -> Result<(), IngesterError> {
         stop.run_until_cancelled(futures::future::join(self.send_rounds(), self.repeat_metadata())).await;
@@ -199,17 +205,15 @@ impl ReceiverSender {
         let replica = &self.shard.replica;
         let remote = &self.label.remote_name;
         while let Some(round) = self.read_position(|position| self.kind.select(position).cloned()) {
-            self.share_protocol().await?;
             let before = starts.iter().flatten().find(|start| start.index < round.index);
             let (next_ms, skipped) = tokio::select! {
                 biased;
                 sent = self.send_next_slice(&round, before.map(|start| &*start.state)) => sent?,
                 () = self.wait_for_order(&round) => continue,
             };
-            self.share_protocol().await?;
             if let Some(SkippedSpan { times, reason }) = &skipped {
                 self.shard.metrics.skipped_spans.get_or_create(&self.label).inc();
-                warn!(shard = %replica.shard, remote, from_ms = times.start.0, until_ms = times.end.0, reason, "stored samples skipped in remote write");
+                warn!(shard = %replica.shard, remote, start = format_time(times.start), end = format_time(times.end), reason, "stored samples skipped in remote write");
             }
             let skipped = skipped.map(|span| (span.times.start, span.times.end));
             propose_change(replica, remote, PositionChange::Advance { round: round.index, next_ms, skipped })
@@ -231,17 +235,6 @@ impl ReceiverSender {
                 return;
             }
         }
-    }
-
-    /// Tells the client or the log that the receiver reports counts, if only the other one knows it.
-    async fn share_protocol(&self) -> Result<(), SendingError> {
-        let change = PositionChange::ExpectCounts;
-        if self.read_position(|position| Some(position.expects_counts)) == Some(true) {
-            self.client.expect_counts();
-        } else if self.client.expects_counts() && self.shard.feed.state().level >= change.needs() {
-            propose_change(&self.shard.replica, &self.label.remote_name, change).await?;
-        }
-        Ok(())
     }
 
     /// Checks that the shards which had this one's series before have sent all that they stored before a time, so that those series arrive in order.

@@ -15,6 +15,7 @@ use futures::future::join_all;
 use model::time::format_duration_ms;
 use model::{NodeId, ShardId, TimestampMs};
 use proto::control::{GroupStatus, ReceiverProgress};
+use remote_write_client::format_time;
 use service::ServiceContext;
 use session::ClusterSession;
 use storage::MemoryPool;
@@ -107,21 +108,29 @@ impl ShardSending {
     }
 
     fn update_senders(self: &Arc<Self>, senders: &mut RunningSenders) {
-        let clients = self.receivers.clients();
-        senders.retain(|name, pair| {
-            clients.get(name).is_some_and(|client| Arc::ptr_eq(client, &pair.new.client))
-        });
-        for (name, client) in clients {
-            senders.entry(name).or_insert_with(|| {
-                let stop = CancellationToken::new();
-                let [new, resend] = [RoundKind::New, RoundKind::Resend].map(|kind| {
-                    let sender = Arc::new(ReceiverSender::new(Arc::clone(self), Arc::clone(&client), kind));
-                    self.context.spawn("remote write from storage", Arc::clone(&sender).run(stop.clone()));
-                    sender
-                });
-                SenderPair { new, resend, _stop: stop.drop_guard() }
-            });
+        let mut before = std::mem::take(senders);
+        for (name, client) in self.receivers.clients() {
+            let pair = match before.remove(&name) {
+                Some(pair) if Arc::ptr_eq(&client, &pair.new.client) => pair,
+                Some(pair) => self.start_senders(
+                    [&pair.new, &pair.resend].map(|sender| sender.with_client(Arc::clone(&client))),
+                ),
+                None => self.start_senders(
+                    [RoundKind::New, RoundKind::Resend]
+                        .map(|kind| ReceiverSender::new(Arc::clone(self), Arc::clone(&client), kind)),
+                ),
+            };
+            senders.insert(name, pair);
         }
+    }
+
+    fn start_senders(&self, senders: [ReceiverSender; 2]) -> SenderPair {
+        let stop = CancellationToken::new();
+        let [new, resend] = senders.map(Arc::new);
+        for sender in [&new, &resend] {
+            self.context.spawn("remote write from storage", Arc::clone(sender).run(stop.clone()));
+        }
+        SenderPair { new, resend, _stop: stop.drop_guard() }
     }
 
     /// Sets the gauges of these receivers, and removes the others that were shown.
@@ -191,7 +200,8 @@ impl ShardSending {
                     .skipped_spans
                     .get_or_create(&ReceiverLabel { remote_name: remote.clone() })
                     .inc();
-                warn!(%shard, remote, unsent_since_ms = progress.waiting_since_ms, "receiver removed; its unsent samples are skipped");
+                let unsent_since = progress.waiting_since_ms.map(TimestampMs).map(format_time);
+                warn!(%shard, remote, unsent_since, "receiver removed; its unsent samples are skipped");
             }
             Ok(_) => info!(%shard, remote, "receiver removed"),
             Err(error) => debug!(%shard, remote, %error, "cannot remove the receiver; retrying"),

@@ -47,7 +47,7 @@ pub(crate) enum PositionChange {
     Resend(TimestampMs, TimestampMs),
     /// Gives up the samples between two times that are due now.
     Skip(TimestampMs, TimestampMs),
-    /// The receiver has reported how many samples it has written.
+    /// Only 0.7.0 writes this, when a receiver has reported how many samples it has written.
     ExpectCounts,
 }
 
@@ -94,7 +94,7 @@ pub(crate) struct SendPosition {
     /// Become the [`SendRound::skips`] of the waiting samples.
     waiting_skips: TimeRanges,
     pub(crate) resend: Option<SendRound>,
-    /// Kept here so that a new leader, too, takes no response without counts for a success.
+    /// Only 0.7.0 acts on this. It is kept so that replicas of both releases have the same state.
     pub(crate) expects_counts: bool,
     /// Covers all samples that were skipped or refused, and have not become due again.
     pub(crate) skipped: Option<TimeRange>,

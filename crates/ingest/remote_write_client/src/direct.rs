@@ -1,4 +1,7 @@
 //! Delivers samples to a receiver, and says what became of them. Its caller keeps them, in a queue or in storage, and decides when to retry.
+//!
+//! A proxy or a broken backend also answers 400. So stored samples count as refused only if the response has counts of written samples,
+//! or if the probes that follow it are all accepted. A probe has no samples, so nothing that was partly stored is sent twice.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -8,10 +11,11 @@ use http_client::StreamDialer;
 use model::{LabelSet, MetricMetadata, SampleValue};
 use parking_lot::Mutex;
 use selection::ExternalLabels;
+use tokio::time::Instant;
 use tracing::warn;
 
 use crate::send::RemoteSender;
-use crate::verdict::{ReceiverProtocol, RetryPolicy, SendResult, judge};
+use crate::verdict::{RetryPolicy, SendResult, judge};
 use crate::{RemoteItem, RemoteValue, RemoteWriteError, encode, endpoint};
 
 /// How Prometheus refuses native histograms. Its status is 500, but no repeat can succeed, and it stores none of the request.
@@ -20,6 +24,12 @@ const HISTOGRAMS_DISABLED: &str = "native histograms are disabled";
 /// A body that is no protobuf message, so that every receiver refuses it.
 const INVALID_BODY: &[u8] = &[0xff];
 
+/// How many probes in a row must agree. So many reach each backend of a small pool.
+const PROBES_IN_A_ROW: u64 = 8;
+
+/// How long no refusal is final after a probe was refused. Sooner or later, a row of probes would miss a broken backend.
+const REFUSED_PROBE_MEMORY: Duration = Duration::from_secs(60);
+
 /// Writes the body of a request.
 type RequestEncoder<'a> = &'a (dyn Fn(RemoteWriteMessage, &[RemoteItem]) -> Vec<u8> + Sync);
 
@@ -27,7 +37,15 @@ type RequestEncoder<'a> = &'a (dyn Fn(RemoteWriteMessage, &[RemoteItem]) -> Vec<
 pub struct DirectClient {
     config: RemoteWrite,
     sender: RemoteSender,
-    protocol: Mutex<ReceiverProtocol>,
+    message: Mutex<RemoteWriteMessage>,
+    probes: Mutex<ProbeHistory>,
+}
+
+/// The answers to a receiver's probes. Requests that are refused at the same time share them.
+#[derive(Default)]
+struct ProbeHistory {
+    accepted: u64,
+    last_refused: Option<Instant>,
 }
 
 /// What became of a request.
@@ -65,32 +83,17 @@ impl DirectClient {
     }
 
     pub(super) fn new(config: RemoteWrite, dialer: StreamDialer) -> Result<Self, RemoteWriteError> {
-        let protocol = match config.message {
-            RemoteWriteMessage::V1 => ReceiverProtocol::V1,
-            RemoteWriteMessage::V2 => ReceiverProtocol::UnconfirmedV2,
-        };
         Ok(Self {
             sender: RemoteSender::dialing(config.clone(), dialer)?,
+            message: Mutex::new(config.message),
+            probes: Mutex::default(),
             config,
-            protocol: Mutex::new(protocol),
         })
     }
 
     /// Returns the protocol version in use: the configured one, until the receiver turns out not to support it.
     pub(super) fn message(&self) -> RemoteWriteMessage {
-        self.protocol.lock().message()
-    }
-
-    /// Returns whether the receiver is known to report how many samples it has written.
-    pub fn expects_counts(&self) -> bool {
-        *self.protocol.lock() == ReceiverProtocol::ConfirmedV2
-    }
-
-    /// Takes no response without counts for a success from now on, unless remote write 1.0 is configured.
-    pub fn expect_counts(&self) {
-        if self.config.message == RemoteWriteMessage::V2 {
-            *self.protocol.lock() = ReceiverProtocol::ConfirmedV2;
-        }
+        *self.message.lock()
     }
 
     /// Returns the receiver's configuration.
@@ -111,8 +114,9 @@ impl DirectClient {
     /// Sends a request without samples, which shows whether the way to the receiver is open.
     pub async fn probe(&self) -> DeliveryOutcome {
         let message = self.message();
-        let outcome = self.send(&[]).await;
-        if self.message() == message { outcome } else { self.send(&[]).await }
+        let encoder: RequestEncoder<'_> = &|message, _| encode::probe(message);
+        let outcome = self.deliver(&[], encoder).await;
+        if self.message() == message { outcome } else { self.deliver(&[], encoder).await }
     }
 
     pub(super) async fn deliver(&self, items: &[RemoteItem], encoder: RequestEncoder<'_>) -> DeliveryOutcome {
@@ -154,8 +158,10 @@ impl DirectClient {
         let unsendable = total - items.len() as u64;
         let bytes = encoder(message, &items);
         let mut result = self.exchange(message, &bytes).await;
-        if self.config.is_from_storage && matches!(result, SendResult::Refused(_, 0)) {
-            result = self.confirm_refusal(message, &bytes).await;
+        if self.config.is_from_storage
+            && let SendResult::Refused(reason, None) = result
+        {
+            result = self.confirm_refusal(message, reason).await;
         }
         if matches!(result, SendResult::UnknownMessage(_)) {
             result = self.fall_back(result, &bytes).await;
@@ -168,7 +174,7 @@ impl DirectClient {
                 ("remote write 1.0 has no histograms with custom buckets".to_owned(), total - unsendable)
             }
             SendResult::Stored(_) => return DeliveryOutcome::Stored,
-            SendResult::Refused(reason, written) => (reason, written),
+            SendResult::Refused(reason, written) => (reason, written.unwrap_or_default()),
             SendResult::Later(reason, retry_after) => return DeliveryOutcome::Failed { reason, retry_after },
             SendResult::UnknownMessage(reason) => {
                 return DeliveryOutcome::Failed { reason, retry_after: None };
@@ -177,36 +183,42 @@ impl DirectClient {
         DeliveryOutcome::Refused { samples: total.saturating_sub(written), reason }
     }
 
-    /// Finds out whether a request was refused for its samples. A proxy also answers 400, for example to an expired certificate.
-    async fn confirm_refusal(&self, message: RemoteWriteMessage, bytes: &[u8]) -> SendResult {
-        match self.exchange(message, &encode::series_request(message, &[])).await {
-            // The way may have been repaired between the two requests, so only a refusal after this success counts.
-            SendResult::Stored(_) => self.exchange(message, bytes).await,
-            SendResult::Refused(reason, _) => {
-                SendResult::Later(format!("even an empty request is refused: {reason}"), None)
+    /// Finds out by probes whether a request was refused for its samples.
+    async fn confirm_refusal(&self, message: RemoteWriteMessage, reason: String) -> SendResult {
+        let probe = encode::probe(message);
+        let needed = self.probes.lock().accepted + PROBES_IN_A_ROW;
+        while self.probes.lock().accepted < needed {
+            match self.exchange(message, &probe).await {
+                SendResult::Stored(_) => self.probes.lock().accepted += 1,
+                SendResult::Refused(reason, _) => {
+                    self.probes.lock().last_refused = Some(Instant::now());
+                    let reason = format!("even a request without samples is refused: {reason}");
+                    return SendResult::Later(reason, None);
+                }
+                failure => return failure,
             }
-            failure => failure,
         }
+        if self.probes.lock().last_refused.is_some_and(|time| time.elapsed() < REFUSED_PROBE_MEMORY) {
+            let reason =
+                format!("a request without samples was refused in the last minute, and now: {reason}");
+            return SendResult::Later(reason, None);
+        }
+        SendResult::Refused(reason, None)
     }
 
     /// Changes to remote write 1.0 after a request of 2.0 was not understood. Returns what is then known of that request.
     async fn fall_back(&self, mut result: SendResult, bytes: &[u8]) -> SendResult {
-        // With 1.0 any 200 moves a position, so it must be known that a receiver answers, and not a proxy that accepts everything.
         if self.config.is_from_storage {
-            match self.sender.send(RemoteWriteMessage::V1, INVALID_BODY).await {
-                Err(error) => return SendResult::Later(service::chain(&error), None),
-                Ok(response) if response.status.is_success() => {
-                    let reason = "even an invalid request is accepted, and nothing is reported as written: \
-                                  check what answers at the URL, or remove protobuf_message";
-                    return SendResult::Later(reason.to_owned(), None);
-                }
-                // The way may have been repaired between the two requests.
-                Ok(_) => result = self.exchange(RemoteWriteMessage::V2, bytes).await,
+            if let Err(reason) = self.check_that_bodies_are_read().await {
+                return SendResult::Later(reason, None);
             }
+            // The way may have been repaired meanwhile.
+            result = self.exchange(RemoteWriteMessage::V2, bytes).await;
         }
         match result {
             SendResult::UnknownMessage(ref error) => {
-                if std::mem::replace(&mut *self.protocol.lock(), ReceiverProtocol::V1) != ReceiverProtocol::V1
+                if std::mem::replace(&mut *self.message.lock(), RemoteWriteMessage::V1)
+                    != RemoteWriteMessage::V1
                 {
                     warn!(
                         remote = self.config.name,
@@ -216,28 +228,32 @@ impl DirectClient {
                 result
             }
             // This refusal is not confirmed yet.
-            SendResult::Refused(reason, 0) => SendResult::Later(reason, None),
+            SendResult::Refused(reason, None) => SendResult::Later(reason, None),
             _ => result,
         }
     }
 
-    /// Sends one request, and notes if the receiver reports counts.
-    async fn exchange(&self, message: RemoteWriteMessage, bytes: &[u8]) -> SendResult {
-        let response = match self.sender.send(message, bytes).await {
-            Ok(response) => response,
-            // Even a missing secret file may come back, so retry.
-            Err(error) => return SendResult::Later(service::chain(&error), None),
-        };
-        if message == RemoteWriteMessage::V2 && response.written.is_some() {
-            self.expect_counts();
+    /// Checks that a receiver answers, and not a proxy that accepts everything. With 1.0, any 200 moves a position.
+    async fn check_that_bodies_are_read(&self) -> Result<(), String> {
+        for _ in 0..PROBES_IN_A_ROW {
+            let response = self.sender.send(RemoteWriteMessage::V1, INVALID_BODY).await;
+            let status = response.map_err(|error| service::chain(&error))?.status;
+            if status.is_success() {
+                return Err(format!(
+                    "even an invalid request is accepted with {status}, and nothing is reported as written: \
+                     check what answers at the URL, or remove protobuf_message"
+                ));
+            }
         }
-        let protocol = match message {
-            RemoteWriteMessage::V1 => ReceiverProtocol::V1,
-            RemoteWriteMessage::V2 if self.expects_counts() => ReceiverProtocol::ConfirmedV2,
-            // Also if another request has caused the fallback meanwhile, since this one still was of 2.0.
-            RemoteWriteMessage::V2 => ReceiverProtocol::UnconfirmedV2,
-        };
-        judge(response, protocol, RetryPolicy::from_config(&self.config))
+        Ok(())
+    }
+
+    async fn exchange(&self, message: RemoteWriteMessage, bytes: &[u8]) -> SendResult {
+        match self.sender.send(message, bytes).await {
+            Ok(response) => judge(response, message, RetryPolicy::from_config(&self.config)),
+            // Even a missing secret file may come back, so retry.
+            Err(error) => SendResult::Later(service::chain(&error), None),
+        }
     }
 
     /// Sends metadata once, as remote write 1.0: version 2.0 attaches it to series, which other shards may hold.

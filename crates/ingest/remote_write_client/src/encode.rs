@@ -33,6 +33,19 @@ pub(super) fn series_request(message: RemoteWriteMessage, items: &[RemoteItem]) 
     }
 }
 
+/// Writes a request without samples. In 1.0 it has metadata, because some receivers refuse an empty one.
+pub(super) fn probe(message: RemoteWriteMessage) -> Vec<u8> {
+    match message {
+        RemoteWriteMessage::V1 => metadata(&[MetricMetadata {
+            family: "norn_remote_write_probe".to_owned(),
+            metric_type: MetricType::Gauge,
+            help: "Has no samples. Norn sends this text to test the way to a receiver.".to_owned(),
+            unit: String::new(),
+        }]),
+        RemoteWriteMessage::V2 => series_request(message, &[]),
+    }
+}
+
 /// Drops items that the protocol version cannot carry, and returns their number: in 1.0, histograms with custom
 /// buckets; in 2.0, exemplars without a sample of their series.
 pub(super) fn retain_sendable(message: RemoteWriteMessage, items: &mut Vec<RemoteItem>) -> usize {

@@ -30,7 +30,7 @@ mod verdict;
 use std::sync::{Arc, OnceLock};
 
 use config::RemoteWrite;
-use model::MetricMetadata;
+use model::{MetricMetadata, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use selection::ExternalLabels;
 use service::ServiceContext;
@@ -187,4 +187,9 @@ impl RemoteReceivers {
             one.receiver.push(items(), &external, metadata);
         }
     }
+}
+
+/// Writes a time for the log in RFC 3339, so that it can be pasted into `norn admin resend`.
+pub fn format_time(time_ms: TimestampMs) -> String {
+    jiff::Timestamp::from(time_ms).to_string()
 }

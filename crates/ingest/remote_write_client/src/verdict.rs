@@ -12,23 +12,6 @@ use http::StatusCode;
 
 use crate::send::WriteResponse;
 
-/// What is known of a receiver's protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReceiverProtocol {
-    /// Remote write 1.0: configured, or all that the receiver supports.
-    V1,
-    /// 2.0 is configured, and no response has had counts yet.
-    UnconfirmedV2,
-    /// The receiver has reported counts, so a response without them comes from something else.
-    ConfirmedV2,
-}
-
-impl ReceiverProtocol {
-    pub(super) fn message(self) -> RemoteWriteMessage {
-        if self == Self::V1 { RemoteWriteMessage::V1 } else { RemoteWriteMessage::V2 }
-    }
-}
-
 /// Which failures are worth a retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RetryPolicy {
@@ -54,16 +37,15 @@ pub(super) enum SendResult {
     /// The samples are stored: all, or as many as the receiver reports.
     Stored(Option<u64>),
     /// The samples are refused, except for as many as the receiver reports as written.
-    Refused(String, u64),
+    Refused(String, Option<u64>),
     /// A retry may succeed; the receiver may have said when.
     Later(String, Option<Duration>),
     /// The receiver does not know this message: nothing is stored.
     UnknownMessage(String),
 }
 
-pub(super) fn judge(response: WriteResponse, protocol: ReceiverProtocol, policy: RetryPolicy) -> SendResult {
+pub(super) fn judge(response: WriteResponse, message: RemoteWriteMessage, policy: RetryPolicy) -> SendResult {
     let WriteResponse { status, after, written, is_page, text } = response;
-    let lacks_counts = protocol == ReceiverProtocol::ConfirmedV2 && written.is_none();
     if status.is_success() {
         return match written {
             // No receiver answers with a page, so a proxy or a wrong URL has swallowed the samples.
@@ -72,15 +54,8 @@ pub(super) fn judge(response: WriteResponse, protocol: ReceiverProtocol, policy:
                 after,
             ),
             // The written counts are not specified for 1.0, and some receivers get them wrong.
-            _ if protocol == ReceiverProtocol::V1 => SendResult::Stored(None),
+            _ if message == RemoteWriteMessage::V1 => SendResult::Stored(None),
             Some(_) => SendResult::Stored(written),
-            None if lacks_counts => {
-                let reason = format!(
-                    "{status} without the counts of written samples that this receiver reported before: \
-                     check what answers at its URL, or remove protobuf_message if it now takes only remote write 1.0"
-                );
-                SendResult::Later(reason, after)
-            }
             None => {
                 SendResult::UnknownMessage(format!("{status}, but the receiver reports nothing as written"))
             }
@@ -88,12 +63,7 @@ pub(super) fn judge(response: WriteResponse, protocol: ReceiverProtocol, policy:
     }
     let reason = format!("server returned HTTP status {status}: {text}");
     let is_final = match (policy, status) {
-        (RetryPolicy::Stored, StatusCode::BAD_REQUEST | StatusCode::UNSUPPORTED_MEDIA_TYPE)
-            if lacks_counts =>
-        {
-            false
-        }
-        (_, StatusCode::UNSUPPORTED_MEDIA_TYPE) if protocol != ReceiverProtocol::V1 => {
+        (_, StatusCode::UNSUPPORTED_MEDIA_TYPE) if message == RemoteWriteMessage::V2 => {
             return SendResult::UnknownMessage(reason);
         }
         (_, StatusCode::BAD_REQUEST | StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY) => true,
@@ -101,16 +71,13 @@ pub(super) fn judge(response: WriteResponse, protocol: ReceiverProtocol, policy:
         (RetryPolicy::Queued { retries_429 }, StatusCode::TOO_MANY_REQUESTS) => !retries_429,
         (RetryPolicy::Queued { .. }, _) => !status.is_server_error(),
     };
-    if is_final {
-        SendResult::Refused(reason, written.unwrap_or_default())
-    } else {
-        SendResult::Later(reason, after)
-    }
+    if is_final { SendResult::Refused(reason, written) } else { SendResult::Later(reason, after) }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::ReceiverProtocol::{ConfirmedV2, UnconfirmedV2, V1};
+    use config::RemoteWriteMessage::{V1, V2};
+
     use super::*;
 
     #[test]
@@ -118,19 +85,17 @@ mod tests {
         for (protocol, status, written, queued, stored) in [
             (V1, 204, None, "all stored", "all stored"),
             (V1, 200, Some(0), "all stored", "all stored"),
-            (UnconfirmedV2, 204, Some(3), "3 stored", "3 stored"),
-            (ConfirmedV2, 204, Some(0), "0 stored", "0 stored"),
-            (UnconfirmedV2, 200, None, "use 1.0", "use 1.0"),
-            (ConfirmedV2, 200, None, "retry", "retry"),
-            (UnconfirmedV2, 415, None, "use 1.0", "use 1.0"),
-            (ConfirmedV2, 415, None, "use 1.0", "retry"),
-            (V1, 415, None, "refused but 0", "retry"),
-            (ConfirmedV2, 400, Some(2), "refused but 2", "refused but 2"),
-            (ConfirmedV2, 400, None, "refused but 0", "retry"),
-            (V1, 400, None, "refused but 0", "refused but 0"),
-            (V1, 409, None, "refused but 0", "refused but 0"),
-            (V1, 401, None, "refused but 0", "retry"),
-            (V1, 429, None, "refused but 0", "retry"),
+            (V2, 204, Some(3), "3 stored", "3 stored"),
+            (V2, 204, Some(0), "0 stored", "0 stored"),
+            (V2, 200, None, "use 1.0", "use 1.0"),
+            (V2, 415, None, "use 1.0", "use 1.0"),
+            (V1, 415, None, "refused", "retry"),
+            (V2, 400, Some(2), "refused but 2", "refused but 2"),
+            (V2, 400, None, "refused", "refused"),
+            (V1, 400, None, "refused", "refused"),
+            (V1, 409, None, "refused", "refused"),
+            (V1, 401, None, "refused", "retry"),
+            (V1, 429, None, "refused", "retry"),
             (V1, 503, None, "retry", "retry"),
         ] {
             let status = StatusCode::from_u16(status).expect("a status");
@@ -140,7 +105,8 @@ mod tests {
                 match judge(response, protocol, policy) {
                     SendResult::Stored(None) => "all stored".to_owned(),
                     SendResult::Stored(Some(count)) => format!("{count} stored"),
-                    SendResult::Refused(_, count) => format!("refused but {count}"),
+                    SendResult::Refused(_, None) => "refused".to_owned(),
+                    SendResult::Refused(_, Some(count)) => format!("refused but {count}"),
                     SendResult::Later(..) => "retry".to_owned(),
                     SendResult::UnknownMessage(_) => "use 1.0".to_owned(),
                 }

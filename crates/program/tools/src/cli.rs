@@ -7,6 +7,7 @@ mod history;
 mod query;
 mod recover;
 mod rules;
+mod span_time;
 mod test_rules;
 mod tools;
 mod transfer;

@@ -40,7 +40,7 @@ pub(super) async fn skip(
     out: &mut dyn Write,
 ) -> Result<(), EarlyStop> {
     order_all_shards(admin, SpanOrder::Skip, span).await?;
-    let times = format_span(Some((span.start_ms, span.end_ms)));
+    let times = format_span(Some((span.start.ms, span.end.ms)));
     writeln!(
         out,
         "{}: unsent samples from {times} will be skipped; norn admin resend can still send them",
@@ -65,7 +65,7 @@ pub(super) async fn resend(
     let receivers = wait_for_resend(admin, span, &indexes).await?;
     admin.show(out, tables::receivers).await?;
     let mut skipped = receivers.iter().filter_map(|receiver| receiver.skipped);
-    if skipped.any(|(from_ms, until_ms)| from_ms <= span.end_ms && until_ms >= span.start_ms) {
+    if skipped.any(|(from_ms, until_ms)| from_ms <= span.end.ms && until_ms >= span.start.ms) {
         let text = format!(
             "the resend has ended, but {} may lack samples of this span: SKIPPED shrinks only from its ends, so send all of it; \
              the ingesters log new refusals as \"stored samples skipped\"",
@@ -137,10 +137,14 @@ async fn order_all_shards(
     order: SpanOrder,
     span: &SpanFlags,
 ) -> Result<OrderIndexes, EarlyStop> {
-    if span.start_ms > span.end_ms {
+    if span.start.ms > span.end.ms {
         return Err(FatalError::usage("--start is after --end").into());
     }
-    if span.end_ms > TimestampMs::now() + FUTURE_MS_MAX {
+    if span.end.is_date && span.start.ms == span.end.ms {
+        let text = "a date means its midnight, so this span is one millisecond: give the next day as --end";
+        return Err(FatalError::usage(text).into());
+    }
+    if span.end.ms > TimestampMs::now() + FUTURE_MS_MAX {
         return Err(FatalError::usage("--end is in the future: give a time that has passed").into());
     }
     let state = admin.contact.state().await?;
@@ -183,8 +187,8 @@ async fn order_shard(
     let request = SpanRequest {
         shard: shard.0,
         receiver: span.receiver.clone(),
-        start_ms: span.start_ms.0,
-        end_ms: span.end_ms.0,
+        start_ms: span.start.ms.0,
+        end_ms: span.end.ms.0,
     };
     let mut failure = "it has no leader".to_owned();
     let deadline = Instant::now() + LEAD_TIMEOUT;

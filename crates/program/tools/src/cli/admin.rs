@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use model::TimestampMs;
-use server::cli::{duration, time_ms};
+use server::cli::duration;
 
 use super::history::{DeletesFlags, RetentionRulesFlags};
+use super::span_time::SpanTime;
 use super::tools::OutputFormat;
 
 /// Flags that name a running cluster.
@@ -79,11 +79,11 @@ pub(crate) struct SpanFlags {
     #[arg(value_name = "RECEIVER")]
     pub(crate) receiver: String,
     /// First sample, as RFC 3339, Unix seconds, a date in UTC, or an age such as 7d
-    #[arg(long = "start", value_name = "TIME", value_parser = time_ms)]
-    pub(crate) start_ms: TimestampMs,
+    #[arg(long = "start", value_name = "TIME", value_parser = SpanTime::parse)]
+    pub(crate) start: SpanTime,
     /// Last sample, in the same forms
-    #[arg(long = "end", value_name = "TIME", value_parser = time_ms, default_value = "now")]
-    pub(crate) end_ms: TimestampMs,
+    #[arg(long = "end", value_name = "TIME", value_parser = SpanTime::parse, default_value = "now")]
+    pub(crate) end: SpanTime,
 }
 
 /// `norn admin resend`.
