@@ -1,6 +1,7 @@
 //! The commands that run a server, and which role uses which flag.
 
 mod flags;
+mod given;
 mod web;
 
 use clap::Subcommand;

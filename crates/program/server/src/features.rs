@@ -156,11 +156,6 @@ impl FeatureFlags {
         self.has(ZSTD_SCRAPE)
     }
 
-    /// Returns the flag that hands the names to another process; `None` when there are none.
-    pub(crate) fn flag(&self) -> Option<String> {
-        (!self.0.is_empty()).then(|| format!("--enable-feature={}", self.0.join(",")))
-    }
-
     fn has(&self, name: &str) -> bool {
         self.0.iter().any(|given| given == name)
     }
@@ -189,7 +184,5 @@ mod tests {
         global.query_cost.series_max = Some(7);
         let limits = |names: &str| FeatureFlags::new(&[names.to_owned()]).cost_limits(&global).series_max;
         assert_eq!((limits("x"), limits("query-cost")), (None, Some(7)));
-        let flag = features.flag();
-        assert_eq!(flag.as_deref(), Some("--enable-feature=agent,promql-experimental-functions,x"));
     }
 }

@@ -9,8 +9,9 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use config::units::parse_size_bytes;
 use model::TimestampMs;
-use model::time::{format_duration_ms, parse_duration_ms};
+use model::time::parse_duration_ms;
 
+use super::given::GivenFlags;
 use super::web::WebFlags;
 use crate::fatal::FatalError;
 use crate::features::FeatureFlags;
@@ -216,38 +217,6 @@ pub(crate) struct QueryFlags {
     pub(crate) result_cache_samples_min: Option<u64>,
 }
 
-impl QueryFlags {
-    /// Returns the flags that pass these settings to another process.
-    pub(crate) fn arguments(&self) -> Vec<String> {
-        let ms = |duration: Duration| format_duration_ms(duration.as_millis() as u64);
-        let mut arguments = vec![
-            format!("--query.timeout={}", ms(self.timeout)),
-            format!("--query.max-samples={}", self.samples_max),
-            format!("--query.max-series={}", self.series_max),
-            format!("--query.result-cache-size={}", self.result_cache_bytes_max),
-            format!("--query.max-concurrency={}", self.concurrency_max),
-            format!("--query.max-queued={}", self.queued_max),
-            format!("--query.lookback-delta={}", ms(self.lookback)),
-            format!("--query.max-staleness={}", ms(self.staleness_max)),
-            format!("--query.partial-response={}", self.partial_response),
-            format!("--query.cluster-timeout={}", ms(self.cluster_timeout)),
-            format!("--query.pushdown={}", self.pushdown),
-        ];
-        let sizes = [
-            ("query.max-memory-bytes", self.memory_bytes_max),
-            ("query.max-total-memory-bytes", self.memory_bytes_total_max),
-            ("query.summary-cache-size", self.summary_cache_bytes_max),
-            ("query.max-large-concurrency", self.large_concurrency_max),
-            ("query.slice-size", self.slice_bytes),
-            ("query.result-cache-min-samples", self.result_cache_samples_min),
-        ];
-        arguments.extend(self.slice_duration.map(|length| format!("--query.slice-duration={}", ms(length))));
-        arguments.extend(self.auto_downsampling.then(|| "--query.auto-downsampling".to_owned()));
-        arguments.extend(sizes.iter().filter_map(|(name, size)| Some(format!("--{name}={}", (*size)?))));
-        arguments
-    }
-}
-
 /// How alerts are remembered and told: for rulers, and for the built-in Alertmanager.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AlertFlags {
@@ -281,21 +250,6 @@ pub(crate) struct AlertFlags {
     pub(crate) catch_up_max_age: Option<Duration>,
 }
 
-impl AlertFlags {
-    /// Returns the flags that pass these settings to a ruler.
-    pub(crate) fn arguments(&self) -> Vec<String> {
-        let ms = |duration: Duration| format_duration_ms(duration.as_millis() as u64);
-        let mut arguments = vec![
-            format!("--alertmanager.notification-queue-capacity={}", self.queue_capacity),
-            format!("--rules.alert.resend-delay={}", ms(self.resend_delay)),
-            format!("--rules.alert.for-outage-tolerance={}", ms(self.outage_tolerance)),
-            format!("--rules.alert.for-grace-period={}", ms(self.grace_period)),
-        ];
-        arguments.extend(self.catch_up_max_age.map(|age| format!("--rules.catch-up-max-age={}", ms(age))));
-        arguments
-    }
-}
-
 /// When a process reads its configuration again.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ReloadFlags {
@@ -312,13 +266,6 @@ impl ReloadFlags {
     pub(crate) fn interval(&self, features: &[String]) -> Option<Duration> {
         let by_feature = FeatureFlags::new(features).auto_reload().then_some(AUTO_RELOAD_INTERVAL);
         self.auto_reload_interval.or(by_feature)
-    }
-
-    /// Returns the flags that pass these settings to another process.
-    pub(crate) fn arguments(&self, features: &[String]) -> Vec<String> {
-        let interval = self.interval(features).map(|interval| interval.as_millis() as u64);
-        let interval = interval.map(|ms| format!("--config.auto-reload-interval={}", format_duration_ms(ms)));
-        interval.into_iter().chain(self.lifecycle_api.then(|| "--web.enable-lifecycle".to_owned())).collect()
     }
 }
 
@@ -389,6 +336,9 @@ pub struct StandaloneFlags {
 /// Flags of `norn cluster`.
 #[derive(Args, Clone, Debug)]
 pub struct ClusterFlags {
+    // This comes first, because each later field takes its values out of the parser's result.
+    #[command(flatten)]
+    pub(crate) given: GivenFlags,
     /// Prometheus configuration file; without it Norn scrapes itself
     #[arg(long = "config.file", value_name = "FILE")]
     pub(crate) config_file: Option<PathBuf>,

@@ -83,34 +83,8 @@ impl WebFlags {
         self.external_url.as_ref().map(|url| url.0.clone()).unwrap_or_default()
     }
 
-    /// Returns the flags of a process that links to this server, and is reached at an address of its own.
-    pub(crate) fn for_links(&self) -> Self {
-        let route_prefix = self.external_url.as_ref().map(|_| "/".to_owned());
-        Self { external_url: self.external_url.clone(), route_prefix, ..self.for_all_roles() }
-    }
-
-    /// Returns the flags that every process of a local cluster gets.
-    pub(crate) fn for_all_roles(&self) -> Self {
-        Self {
-            request_memory_bytes_max: self.request_memory_bytes_max,
-            connections_max: self.connections_max,
-            ..Self::default()
-        }
-    }
-
     pub(crate) fn request_memory_bytes_max(&self) -> u64 {
         self.request_memory_bytes_max.unwrap_or_else(memory::for_requests_bytes)
-    }
-
-    /// Returns the flags that pass these settings to another process.
-    pub(crate) fn arguments(&self) -> Vec<String> {
-        let external = self.external_url.iter().map(|url| format!("--web.external-url={}", url.0));
-        let prefix = self.route_prefix.iter().map(|path| format!("--web.route-prefix={path}"));
-        let origins = self.cors_origin.iter().map(|origins| format!("--web.cors.origin={}", origins.value));
-        let memory =
-            self.request_memory_bytes_max.map(|bytes| format!("--web.max-request-memory-bytes={bytes}"));
-        let connections = self.connections_max.map(|count| format!("--web.max-connections={count}"));
-        external.chain(prefix).chain(origins).chain(memory).chain(connections).collect()
     }
 }
 

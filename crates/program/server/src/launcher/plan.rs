@@ -5,6 +5,7 @@
 
 mod clusters;
 mod files;
+mod forwarded;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,9 +14,8 @@ use cluster::MemberRole;
 
 pub(super) use self::files::quoted;
 use self::files::{objstore, scrape_itself, section};
-use crate::cli::{ClusterFlags, is_foreign_flag};
+use crate::cli::ClusterFlags;
 use crate::fatal::FatalError;
-use crate::features::FeatureFlags;
 use crate::launcher::auth::WebAccess;
 
 /// The directory under the data directory that holds all of a local cluster's processes.
@@ -194,40 +194,19 @@ fn node(
 ) -> PlannedProcess {
     let directory = directory.join(name);
     let has_grpc = !matches!(role, MemberRole::Compactor | MemberRole::Alertmanager);
-    let mut arguments = vec![
-        format!("--config.file={}", directory.join("norn.yml").display()),
-        format!("--config.prometheus-file={}", prometheus.display()),
-        format!("--log.level={}", flags.process.logs.level.as_str()),
-        format!("--log.format={}", flags.process.logs.format.as_str()),
-    ];
+    let mut arguments =
+        vec![role.to_string(), format!("--config.file={}", directory.join("norn.yml").display())];
     // With the generated file, ingesters would ask the cluster to drop its external labels.
-    if role == MemberRole::Ingester && flags.config_file.is_none() {
-        arguments.retain(|argument| !argument.starts_with("--config.prometheus-file="));
+    if role != MemberRole::Ingester || flags.config_file.is_some() {
+        arguments.push(format!("--config.prometheus-file={}", prometheus.display()));
     }
-    arguments.extend(flags.process.query.arguments());
-    arguments.extend(flags.process.alerts.arguments());
-    arguments.extend(FeatureFlags::new(&flags.process.features).flag());
-    arguments.extend(flags.process.admin_api.then(|| "--web.enable-admin-api".to_owned()));
-    arguments.extend(flags.process.ruler_api.then(|| "--web.enable-ruler-api".to_owned()));
-    // Scrapers and rulers follow the file, ingesters its limits, and queriers show it; Alertmanagers have one of their own.
-    if !matches!(role, MemberRole::Gateway | MemberRole::Compactor) {
-        arguments.extend(flags.process.reload.arguments(&flags.process.features));
-    }
-    let web = match role {
-        MemberRole::Querier => flags.process.web.clone(),
-        // Alerts link to the querier.
-        MemberRole::Ruler | MemberRole::Alertmanager => flags.process.web.for_links(),
-        _ => flags.process.web.for_all_roles(),
-    };
-    arguments.extend(web.arguments());
-    arguments.retain(|argument| {
-        let flag = argument.trim_start_matches('-').split('=').next().unwrap_or_default();
-        !is_foreign_flag(role.as_str(), flag)
-    });
-    arguments.insert(0, role.to_string());
+    arguments.extend(forwarded::for_role(flags, role));
     PlannedProcess {
         role: Some(role),
-        route_prefix: web.paths().route_prefix().to_owned(),
+        route_prefix: match role {
+            MemberRole::Querier => flags.process.web.paths().route_prefix().to_owned(),
+            _ => String::new(),
+        },
         name: name.to_owned(),
         grpc_address: has_grpc.then(|| format!("127.0.0.1:{port}")),
         otlp_address: None,

@@ -6,10 +6,9 @@ use std::path::Path;
 
 use cluster::MemberRole;
 
-use super::{ClusterPlan, DIRECTORY, PlannedProcess, quoted};
+use super::{ClusterPlan, DIRECTORY, PlannedProcess, forwarded, quoted};
 use crate::cli::ClusterFlags;
 use crate::fatal::FatalError;
-use crate::features::FeatureFlags;
 
 /// The names of the first clusters; further ones have numbers.
 const NAMES: [&str; 3] = ["eu", "us", "asia"];
@@ -60,22 +59,15 @@ impl ClusterPlan {
     }
 }
 
-/// Returns the flags that all processes get.
-fn arguments(flags: &ClusterFlags, command: &str, directory: &Path) -> Vec<String> {
-    let mut arguments = vec![
-        command.to_owned(),
-        format!("--config.file={}", directory.join("norn.yml").display()),
-        format!("--log.level={}", flags.process.logs.level.as_str()),
-        format!("--log.format={}", flags.process.logs.format.as_str()),
-    ];
-    arguments.extend(flags.process.query.arguments());
-    arguments.extend(FeatureFlags::new(&flags.process.features).flag());
-    arguments
+/// Returns how the command line of each process begins.
+fn begin_command(command: &str, directory: &Path) -> Vec<String> {
+    vec![command.to_owned(), format!("--config.file={}", directory.join("norn.yml").display())]
 }
 
 fn small_cluster(flags: &ClusterFlags, directory: &Path, name: &str, port: u16) -> PlannedProcess {
     let http_address = format!("127.0.0.1:{}", port + 1);
-    let mut arguments = arguments(flags, "standalone", directory);
+    let mut arguments = begin_command("standalone", directory);
+    arguments.extend(forwarded::for_standalone(flags));
     arguments.push(format!("--data.dir={}", directory.join("data").display()));
     arguments.push(format!("--web.listen-address={http_address}"));
     PlannedProcess {
@@ -92,9 +84,9 @@ fn small_cluster(flags: &ClusterFlags, directory: &Path, name: &str, port: u16) 
 }
 
 fn global(flags: &ClusterFlags, directory: &Path) -> PlannedProcess {
-    let mut arguments = arguments(flags, "querier", directory);
+    let mut arguments = begin_command("querier", directory);
     arguments.push(format!("--web.listen-address={}", flags.listen_address));
-    arguments.extend(flags.process.web.arguments());
+    arguments.extend(forwarded::for_role(flags, MemberRole::Querier));
     PlannedProcess {
         role: Some(MemberRole::Querier),
         name: "global".to_owned(),

@@ -84,8 +84,23 @@ fn several_clusters_are_read_by_one_querier() {
 }
 
 #[test]
+fn several_clusters_get_the_flags_as_they_were_typed() {
+    let typed = "--storage.tsdb.retention.time=400d --query.partial-response=true --rules.alert.resend-delay=5s \
+                 --enable-feature=a --enable-feature=b --web.enable-admin-api";
+    let flags = cli::parse(&format!("norn cluster --clusters=1 --web.route-prefix=/a {typed}"));
+    let plan = ClusterPlan::for_clusters(&flags, 1, Path::new("/x")).expect("a plan");
+    let command = plan.command_line("norn", "eu").expect("it is planned");
+    let own = "--data.dir=/x/cluster/eu/data --web.listen-address=127.0.0.1:19101";
+    assert_eq!(command, format!("norn standalone --config.file=/x/cluster/eu/norn.yml {typed} {own}"));
+    let command = plan.command_line("norn", "global").expect("it is planned");
+    assert!(command.contains("--web.route-prefix=/a") && !command.contains("retention"), "{command}");
+}
+
+#[test]
 fn each_process_gets_the_flags_of_its_role() {
-    let plan = plan("norn cluster --web.enable-admin-api --enable-feature=zstd-scrape").expect("a plan");
+    let line = "norn cluster --web.enable-admin-api --enable-feature=zstd-scrape --query.max-samples=7 \
+                --rules.alert.resend-delay=5s";
+    let plan = plan(line).expect("a plan");
     for (name, flag, is_given) in [
         ("querier", "--web.enable-admin-api", true),
         ("gateway", "--web.enable-admin-api", false),
