@@ -39,8 +39,8 @@ pub struct IngesterConfig {
     pub own_set: Option<Arc<OwnSet>>,
     /// The maximum number of series in a shard's head, until its log says otherwise.
     pub series_max: u64,
-    /// Series limits, per label value and in total. `None` asks for no change.
-    pub limits: Option<SeriesLimits>,
+    /// Series limits, per label value and in total.
+    pub limits: SeriesLimits,
     /// How much memory the heads of this node may use; above it, no series is added to their shards.
     pub heads_bytes_max: u64,
     /// At this much memory of the heads, the shards that this node leads take no samples.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
+use arc_swap::ArcSwap;
 use cluster::{GroupName, SeriesLimits, planner};
 use consensus::{ConsensusError, GroupId, GroupState, HostConfig, RaftHost, WalHealth};
 use control::{ControlConfig, ControlFeed, ControlPlane, DutyConfig, LocalNode};
@@ -81,7 +81,7 @@ pub struct IngesterRole {
     addresses: Arc<PeerAddresses>,
     shards: Arc<HostedShards>,
     /// The series limits from the current configuration.
-    limits: Arc<ArcSwapOption<SeriesLimits>>,
+    limits: Arc<ArcSwap<SeriesLimits>>,
     /// The changeable settings from the current configuration.
     wanted: watch::Sender<Option<SettingsRequest>>,
     receivers: ConfiguredReceivers,
@@ -138,7 +138,7 @@ impl IngesterRole {
             series_use,
             room: HeadsRoom::new(config.heads_bytes_max, config.heads_ceiling_bytes, shards.clone()),
             store,
-            limits: Arc::new(ArcSwapOption::from_pointee(config.limits.clone())),
+            limits: Arc::new(ArcSwap::from_pointee(config.limits.clone())),
             wanted: watch::Sender::new(None),
             receivers: ConfiguredReceivers::default(),
             context: context.clone(),
@@ -214,8 +214,8 @@ impl IngesterRole {
 
     /// Reloads the series limits; they apply once the ingesters agree on them.
     pub fn set_limits(&self, limits: SeriesLimits) {
-        self.session.shared_settings().report(SeriesLimits::KEY, &limits);
-        self.limits.store(Some(Arc::new(limits)));
+        self.session.shared_settings().report_limits(&limits);
+        self.limits.store(Arc::new(limits));
     }
 
     /// Sets the receivers of remote write from storage. Until the first call, this node lets no shard forget a receiver.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::growth::GrowthRule;
-use cluster::{ClusterLevel, ClusterSettings, ControlCommand, SeriesLimits, WantedSettings};
+use cluster::{ClusterLevel, ClusterSettings, ControlCommand, WantedSettings};
 use model::TimestampMs;
 use session::{ClusterSession, MedianSetting};
 use tokio::sync::watch;
@@ -53,9 +53,9 @@ impl SettingsRequest {
 /// Reports the settings that this ingester applies to a whole group while it leads it.
 pub(crate) fn report_shared(config: &IngesterConfig, session: &ClusterSession) {
     let settings = session.shared_settings();
-    settings.report(SeriesLimits::KEY, &config.limits.clone().unwrap_or_default());
-    settings.report("norn.storage.read_only_bucket", &config.bucket.is_read_only);
-    settings.report("norn.cluster.election_timeout", &config.election_timeout());
+    settings.report_limits(&config.limits);
+    settings.report("norn.storage.read_only_bucket", &config.bucket.is_read_only.to_string());
+    settings.report("norn.cluster.election_timeout", &config.election_timeout().as_millis().to_string());
     let millis = |duration: Duration| duration.as_millis() as u64;
     let split_series = config.norn.cluster.split_series.unwrap_or(cluster::split::SERIES_MAX);
     for (setting, value) in [

@@ -119,7 +119,7 @@ async fn process(start: IngesterStart) -> Result<ProcessExit, ::ingester::Ingest
         drain_on_stop: Duration::ZERO,
         own_set: None,
         series_max: IngesterConfig::SERIES_MAX,
-        limits: None,
+        limits: cluster::SeriesLimits::default(),
         heads_bytes_max: if environment.layout.without_room == Some(machine) { 1 } else { u64::MAX },
         heads_ceiling_bytes: u64::MAX,
         memory: storage::MemoryAccount::new(u64::MAX, || 0),

@@ -43,12 +43,34 @@ impl LeaseTable {
         let values = reports.filter(|report| report.name == setting.key()).map(|report| report.digest);
         setting.choose(values.collect()).map(Duration::from_millis)
     }
+
+    /// Says why a new retention waits, if the running compactors are no majority, and one that is gone had other settings.
+    pub(crate) fn describe_gone_compactors(&self, state: &ControlState) -> Option<String> {
+        let compactors = state
+            .members
+            .values()
+            .filter(|member| member.role == MemberRole::Compactor && !member.is_command());
+        let (live, gone): (Vec<_>, Vec<_>) = compactors.partition(|member| member.live);
+        let running = live.iter().find(|member| self.has_heartbeat(member))?;
+        let differs = gone.iter().any(|member| {
+            self.has_heartbeat(member)
+                && self.software(member) == self.software(running)
+                && self.settings(member) != self.settings(running)
+        });
+        (differs && live.len() <= gone.len()).then(|| {
+            format!(
+                "a shorter retention waits, because compactors that are gone ({}) had other settings, and count for an hour: \
+                 to apply it sooner, run more compactors than are gone",
+                list_names(gone.iter().map(|member| &member.name))
+            )
+        })
+    }
 }
 
 impl ControlPlane {
     /// Returns whether all live ingesters, and more than half of all, have the limits that this one has.
     pub(crate) fn ingesters_agree_on(&self, limits: &SeriesLimits, state: &ControlState) -> bool {
-        let digest = SharedSettings::digest(limits);
+        let digest = SharedSettings::digest_limits(limits);
         let ingesters = state.members.values().filter(|member| member.role == MemberRole::Ingester).count();
         let mut others = state.live(MemberRole::Ingester).filter(|member| member.node != self.config.node);
         2 * state.live(MemberRole::Ingester).count() > ingesters
@@ -74,6 +96,7 @@ impl ControlPlane {
         }
         let mut sentences: Vec<String> =
             settings.into_iter().filter_map(|((name, _), values)| describe(&name, values)).collect();
+        sentences.extend(self.leases.describe_gone_compactors(state));
         if !state.wanted_settings.is_empty() {
             let asking = state.wanted_settings.keys().filter_map(|node| state.members.get(node));
             sentences.push(format!(

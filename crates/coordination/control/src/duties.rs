@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use cluster::command::FirstIngester;
 use cluster::{ClusterLevel, ControlCommand, ControlState, MemberRole, SeriesLimits, ShardMap, planner};
 use consensus::ConsensusError;
@@ -36,8 +36,8 @@ pub struct DutyConfig {
     pub replace_after: Duration,
     /// How long a member that is gone and holds nothing is remembered.
     pub forget_after: Duration,
-    /// The series limits from this node's configuration; `None` if it asks for no change.
-    pub limits: Arc<ArcSwapOption<SeriesLimits>>,
+    /// The series limits from this node's configuration.
+    pub limits: Arc<ArcSwap<SeriesLimits>>,
     /// For how long the disks of ingesters have hung, by the latest survey of the replicas.
     pub hung_disks: Arc<ArcSwap<BTreeMap<NodeId, Duration>>>,
     /// The ingesters that must join before the shards are placed.
@@ -179,7 +179,7 @@ impl ControlLeader {
 
     /// Sets the series limits once the ingesters agree on them.
     fn plan_limits(&self, state: &ControlState) -> Option<ControlCommand> {
-        let limits = self.config.limits.load_full()?;
+        let limits = self.config.limits.load_full();
         if state.level < ClusterLevel::SERIES_LIMITS || limits == state.series_limits {
             return None;
         }

@@ -415,6 +415,26 @@ mod tests {
     }
 
     #[test]
+    fn a_compactor_that_is_gone_is_named_while_its_settings_hold_up_others() {
+        let mut state = bootstrapped();
+        let table = LeaseTable::default();
+        let start = |state: &mut ControlState, name: &str, digest: u64| {
+            let (node, epoch) = join(state, name, MemberRole::Compactor);
+            table.renew(node, epoch, MemberRelease::own(), OldestRead::Unsaid, Instant::now());
+            table.note_settings(node, vec![SettingDigest { name: "the retention".to_owned(), digest }]);
+            ControlCommand::Expire { node, epoch }
+        };
+        let expire = start(&mut state, "old", 1);
+        state.apply(expire);
+        start(&mut state, "new", 1);
+        assert_eq!(table.describe_gone_compactors(&state), None, "nothing has changed");
+        start(&mut state, "new", 2);
+        assert!(table.describe_gone_compactors(&state).is_some_and(|text| text.contains("gone (old)")));
+        start(&mut state, "another", 2);
+        assert_eq!(table.describe_gone_compactors(&state), None, "the running ones are a majority");
+    }
+
+    #[test]
     fn heartbeats_that_found_no_majority_keep_a_membership() {
         let mut state = bootstrapped();
         let (node, epoch) = join(&mut state, "a", MemberRole::Scraper);

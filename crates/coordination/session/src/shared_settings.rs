@@ -1,9 +1,12 @@
 //! The settings that a member applies to the whole cluster while it leads. They travel with its heartbeats, and the control leader
 //! answers with what the members of that role agree on (`docs/design/control-state.md#settings`).
+//!
+//! A value travels as the digest of a text. Members of two releases must write the same text for the series limits and the retention,
+//! or these could not change during an upgrade. So those texts are written out by hand, as 0.7.0 had them, and tests pin their digests.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 
+use cluster::SeriesLimits;
 use parking_lot::Mutex;
 use proto::control::{AgreedSettings, SettingDigest};
 use tokio::sync::watch;
@@ -73,14 +76,37 @@ pub struct SharedSettings {
 }
 
 impl SharedSettings {
-    /// Returns the digest of a value, which must not contain a hash map.
-    pub fn digest(value: &impl Debug) -> u64 {
-        xxhash_rust::xxh3::xxh3_64(format!("{value:?}").as_bytes())
+    /// Returns the digest of a value's text.
+    pub fn digest(text: &str) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(text.as_bytes())
     }
 
-    /// Reports a value from the next heartbeat on.
-    pub fn report(&self, name: &'static str, value: &impl Debug) {
-        self.own.lock().insert(name, Self::digest(value));
+    /// Returns the digest of series limits.
+    pub fn digest_limits(limits: &SeriesLimits) -> u64 {
+        let SeriesLimits { label, series, overrides, total } = limits;
+        let overrides: Vec<String> =
+            overrides.iter().map(|(value, limit)| format!("{}: {limit}", Self::quote(value))).collect();
+        Self::digest(&format!(
+            "SeriesLimits {{ label: {}, series: {series}, overrides: {{{}}}, total: {total} }}",
+            Self::quote(label),
+            overrides.join(", ")
+        ))
+    }
+
+    /// Writes a string for a value's text: in double quotes, with Rust's escapes.
+    pub fn quote(text: &str) -> String {
+        let escape = |c: char| if c == '\'' { c.to_string() } else { c.escape_debug().to_string() };
+        format!("\"{}\"", text.chars().map(escape).collect::<String>())
+    }
+
+    /// Reports the text of a value from the next heartbeat on.
+    pub fn report(&self, name: &'static str, text: &str) {
+        self.own.lock().insert(name, Self::digest(text));
+    }
+
+    /// Reports the series limits from the next heartbeat on.
+    pub fn report_limits(&self, limits: &SeriesLimits) {
+        self.own.lock().insert(SeriesLimits::KEY, Self::digest_limits(limits));
     }
 
     /// Reports a number from the next heartbeat on.
@@ -141,6 +167,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn limits_have_the_digests_of_0_7_0() {
+        let overrides = [("free".to_owned(), 0), ("it's \"Zürich\"\\\n".to_owned(), 7)].into();
+        let limits = SeriesLimits { label: "team".to_owned(), series: 1000, overrides, total: 5000 };
+        let digests = [SeriesLimits::default(), limits].map(|limits| SharedSettings::digest_limits(&limits));
+        assert_eq!(digests, [0xbe3c_2fb5_7789_e81d, 0xcb3a_5fc1_299d_cfec]);
+    }
+
+    #[test]
     fn one_ingester_is_outvoted_and_a_tie_takes_the_safer_value() {
         for (setting, values, expected) in [
             (RaiseLevelAfterMs, vec![60, 0, 60], Some(60)),
@@ -158,7 +192,7 @@ mod tests {
     fn a_median_outlasts_an_election_and_an_agreement_does_not() {
         let shared = SharedSettings::default();
         let known = || (shared.median(Shards), shared.is_agreed("retention"));
-        shared.report("retention", &7);
+        shared.report("retention", "7");
         shared.report_number(Shards, 3);
         let settings = shared.to_wire();
         shared.report_number(Shards, 30);

@@ -323,9 +323,7 @@ impl ConfigReloader {
         settings::report(&config);
         self.report.loaded(&config);
         if let Some(ingester) = &self.roles.ingester {
-            if self.report.given().has_limits {
-                ingester.set_limits(roles::ingester::series_limits(config.norn.limits.as_ref()));
-            }
+            ingester.set_limits(roles::ingester::series_limits(config.norn.limits.as_ref()));
             ingester.want_settings(self.report.given().request(&config));
         }
         self.global = config.global;

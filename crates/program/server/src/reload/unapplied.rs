@@ -133,7 +133,7 @@ impl LoadedSettings {
         if self.runs_any(&[MemberRole::Ingester]) {
             let asks_for_default = match key {
                 LABELS_KEY => self.given.has_labels,
-                SeriesLimits::KEY => self.given.has_limits,
+                SeriesLimits::KEY => true,
                 _ => self.given.has_window,
             };
             return own.is_some() || asks_for_default;

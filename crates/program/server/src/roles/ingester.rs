@@ -60,7 +60,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         drain_on_stop: settings.cluster.drain_on_stop,
         own_set,
         series_max: IngesterConfig::SERIES_MAX,
-        limits: given.has_limits.then(|| series_limits(norn.limits.as_ref())),
+        limits: series_limits(norn.limits.as_ref()),
         heads_bytes_max: norn.storage.heads_memory_bytes.unwrap_or_else(memory::for_heads_bytes),
         heads_ceiling_bytes: heads_ceiling_bytes(settings),
         memory: builder.process.memory.clone(),

@@ -1,7 +1,7 @@
 //! Which changeable settings of the cluster a process has been given.
 //!
 //! A key that a Prometheus configuration lacks asks for the default. A process without such a configuration asks for no change,
-//! so that an ingester that is started by hand with its own file alone leaves the cluster as it is.
+//! so that an ingester that is started by hand with its own file alone leaves the labels and the window as they are.
 
 use cluster::settings::LATE_WINDOW_MS;
 use discovery::Config;
@@ -16,7 +16,6 @@ pub(crate) struct GivenSettings {
     is_generated: bool,
     pub(crate) has_labels: bool,
     pub(crate) has_window: bool,
-    pub(crate) has_limits: bool,
 }
 
 impl GivenSettings {
@@ -29,7 +28,6 @@ impl GivenSettings {
             is_generated: settings.scrapes_itself,
             has_labels: has_prometheus_file,
             has_window: has_prometheus_file,
-            has_limits: has_prometheus_file,
         };
         given.note(&settings.config);
         given
@@ -43,7 +41,6 @@ impl GivenSettings {
         let keys = config.changed_keys(&Config::default());
         self.has_labels |= keys.iter().any(|(key, _)| !key.starts_with("norn."));
         self.has_window |= self.has_labels || config.out_of_order_window_ms().is_some();
-        self.has_limits |= self.has_labels || config.norn.limits.is_some();
     }
 
     /// Returns what an ingester with this configuration asks of the cluster.
