@@ -51,10 +51,12 @@ def parse_values(commands: str) -> Tree:
     return values
 
 
-def render(values: Tree, name: str = "norn", suffix: str = ".yaml", chart: Path = CHART) -> dict[str, str]:
+def render(
+    values: Tree, name: str = "norn", suffix: str = ".yaml", chart: Path = CHART, is_upgrade: bool = False
+) -> dict[str, str]:
     with helm_python.Chart.load(str(chart)) as loaded:
         loaded.validate_schema(values)
-        files = loaded.render(values, name=name, namespace="monitoring")
+        files = loaded.render(values, name=name, namespace="monitoring", is_install=not is_upgrade, is_upgrade=is_upgrade)
     return {path: text for path, text in sorted(files.items()) if path.endswith(suffix)}
 
 
@@ -65,8 +67,8 @@ def objects(files: dict[str, str]) -> list[Tree]:
 class Release:
     """What the chart makes of layers of values."""
 
-    def __init__(self, *layers: Tree, name: str = "norn", chart: Path = CHART) -> None:
-        files = render(merged(*layers), name, "", chart)
+    def __init__(self, *layers: Tree, name: str = "norn", chart: Path = CHART, is_upgrade: bool = False) -> None:
+        files = render(merged(*layers), name, "", chart, is_upgrade)
         self.notes = files.pop("norn/templates/NOTES.txt")
         self.objects = objects(files)
 
@@ -79,6 +81,11 @@ class Release:
 
     def args(self, workload: str) -> list[str]:
         return list(self.pod(workload)["containers"][0]["args"])
+
+    def planned(self) -> Tree:
+        """Returns what the preflight is told about the release, by the last word of each variable."""
+        variables = self.pod("norn-preflight")["containers"][0]["env"]
+        return {one["name"].removeprefix("NORN_PLANNED_"): json.loads(one["value"]) for one in variables}
 
     def mounts(self, workload: str) -> dict[str, Tree]:
         """Returns the volumes of the first container by path, without those of claim templates."""

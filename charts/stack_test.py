@@ -179,7 +179,7 @@ def check_operations(chart: Path) -> None:
     (claim,) = ingesters["volumeClaimTemplates"]
     assert set(re.findall(r"pvc (\S+)-", page)) == {f"{claim['metadata']['name']}-{name}"}
     assert json.dumps(claim["spec"]["resources"]) in page and f"ingester.replicas={ingesters['replicas']}" in page
-    assert "--before-restart" not in next(find(specs(objects, "Job")["norn-preflight"], "args"))
+    assert "NORN_PLANNED_INGESTERS" not in str(specs(objects, "Job")["norn-preflight"])
 
 
 def main() -> None:

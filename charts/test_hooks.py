@@ -1,8 +1,11 @@
 """Hooks, tests and the recovery Job."""
 
+import shutil
+import tempfile
 import unittest
+from pathlib import Path
 
-from rendering import BUCKET, CHART, SPOKE, Release, parse_values, preset, read, read_commands
+from rendering import BUCKET, CHART, SPOKE, Release, Tree, parse_values, preset, read, read_commands
 
 
 class Hooks(unittest.TestCase):
@@ -43,17 +46,49 @@ class Hooks(unittest.TestCase):
         release = Release(BUCKET, {"ingester": {"extraVolumeMounts": [{"name": "ca", "mountPath": "/ca"}]}})
         self.assertIn("--warn-only=zones,clusters,bucket,replicas", release.args("norn-doctor"))
 
-    def test_a_dead_ingester_blocks_an_upgrade_unless_that_is_allowed(self) -> None:
+    def test_a_dead_ingester_blocks_a_restart_unless_that_is_allowed(self) -> None:
         release = Release(BUCKET)
-        self.assertIn("--before-restart", release.args("norn-preflight"))
-        for name in ("norn-preflight", "norn-test-doctor"):
-            self.assertIn("--warn-only=zones,clusters", release.args(name))
+        metadata = release.named("StatefulSet")["norn-ingester"]["metadata"]
+        expected = {"namespace": "monitoring", "name": "norn-ingester", "replicas": 3}
+        self.assertEqual(
+            release.planned()["INGESTERS"], expected | {"templateHash": metadata["annotations"]["norn/pod-template"]}
+        )
+        self.assertEqual(release.named("Role")["norn-preflight"]["rules"], release.named("Role")["norn-ingester"]["rules"][:1])
+        self.assertIn("--warn-only=zones,clusters", release.args("norn-test-doctor"))
         self.assertIn("--warn-only=zones,clusters,replicas", release.args("norn-doctor"))
         allowed = Release(BUCKET, {"doctor": {"allowDegraded": True}})
         self.assertIn("WARNING: doctor.allowDegraded", allowed.notes)
-        for lenient in (allowed, Release(BUCKET, {"image": {"tag": "0.6.0"}})):
-            self.assertNotIn("--before-restart", lenient.args("norn-preflight"))
+        for lenient in (allowed, Release(BUCKET, {"doctor": {"warnOnly": ["zones", "clusters", "replicas"]}})):
+            self.assertNotIn("INGESTERS", lenient.planned())
             self.assertIn("--warn-only=zones,clusters,replicas", lenient.args("norn-preflight"))
+
+    def test_the_hash_changes_exactly_when_the_ingesters_restart(self) -> None:
+        def with_receiver(name: str) -> Tree:
+            return {"alertmanager": {"config": {"route": {"receiver": name}, "receivers": [{"name": name}]}}}
+
+        before = Release(BUCKET, with_receiver("day"))
+        cases: list[tuple[Tree, bool]] = [
+            (with_receiver("night"), False),
+            ({"prometheusConfig": {"global": {"scrape_interval": "1m"}}}, False),
+            ({"image": {"tag": "other"}}, True),
+            ({"ruler": {"extraArgs": {"log.level": "debug"}}}, True),
+        ]
+        for values, restarts in cases:
+            both = [before, Release(BUCKET, with_receiver("day"), values)]
+            old, new = (release.named("StatefulSet")["norn-ingester"]["spec"]["template"] for release in both)
+            self.assertEqual(old != new, restarts, values)
+            self.assertEqual(both[0].planned()["INGESTERS"] != both[1].planned()["INGESTERS"], restarts, values)
+
+    def test_the_preflight_has_the_flags_of_0_6_whatever_the_tag(self) -> None:
+        with tempfile.TemporaryDirectory() as directory:
+            shutil.unpack_archive(CHART.parent / "released/norn-0.6.0.tgz", directory)
+            released = Release(BUCKET, chart=Path(directory, "norn")).args("norn-preflight")
+        for tag in ("", "0.6.0", "2298fc2e"):
+            self.assertEqual(Release(BUCKET, {"image": {"tag": tag}}).args("norn-preflight"), released)
+
+    def test_the_check_of_receivers_can_be_skipped(self) -> None:
+        args = Release(BUCKET, {"doctor": {"skip": ["receivers"], "warnOnly": ["receivers"]}}).args("norn-doctor")
+        self.assertIn("--skip=rules,receivers", args)
 
     def test_preflight_can_call_the_running_cluster(self) -> None:
         release = Release(read(CHART / "ci/all-values.yaml"))

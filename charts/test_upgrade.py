@@ -7,6 +7,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
+import yaml  # type: ignore[import-untyped, unused-ignore]
 from rendering import BUCKET, CHART, SPOKE, Release, Tree, parse_values, preset, read, read_commands
 
 # Finds the kind and the name of a lookup.
@@ -54,27 +55,29 @@ class Upgrade(unittest.TestCase):
         shutil.unpack_archive(CHART.parent / "released/norn-0.2.0.tgz", directory)
         self.old = directory / "norn"
         self.directory = directory
+        self.forbidden: list[str] = []
         self.new = directory / "new"
         shutil.copytree(CHART, self.new)
         for template in self.new.glob("templates/*.tpl"):
             template.write_text(LOOKUP.sub(r'include "test.lookup" (print "\1/" \2) | fromJson', template.read_text()))
 
-    def render_beside(self, installed: list[Tree], *layers: Tree) -> Release:
-        """Renders the chart for a cluster that has these objects. A list has an empty name."""
+    def render_beside(self, installed: list[Tree], *layers: Tree, is_upgrade: bool = True) -> Release:
+        """Renders the chart for a cluster that has these objects. A lookup of a kind in `forbidden` fails."""
         cases = "".join(
             f'{{{{ else if eq . "{one["kind"]}/{one["metadata"]["name"]}" }}}}{{{{ {json.dumps(json.dumps(one))} }}}}'
             for one in installed
         )
+        cases += "".join(f'{{{{ else if hasPrefix "{kind}/" . }}}}{{{{ fail "forbidden" }}}}' for kind in self.forbidden)
         answers = '{{ define "test.lookup" }}{{ if false }}' + cases + "{{ else }}{}{{ end }}{{ end }}"
         (self.new / "templates/_lookup.tpl").write_text(answers)
-        return Release(*layers, chart=self.new)
+        return Release(*layers, chart=self.new, is_upgrade=is_upgrade)
 
     def upgrade(self, installed: Release, *layers: Tree) -> Release:
         return self.render_beside(list(installed.named("StatefulSet").values()), *layers)
 
     def install(self, kinds: list[str], *layers: Tree) -> Release:
         """Installs into a cluster without sets, in which a lookup finds objects of these kinds."""
-        return self.render_beside([known_object(kind) for kind in kinds], *layers)
+        return self.render_beside([known_object(kind) for kind in kinds], *layers, is_upgrade=False)
 
     def assert_applies(self, before: Release, after: Release) -> None:
         for name, fields in immutable(before).items():
@@ -169,13 +172,38 @@ class Upgrade(unittest.TestCase):
         self.assertIn(json.dumps(claim["spec"]["resources"]), steps)
         self.assertIn("ingester (2Gi before)", self.render_beside(orphan_pods(before), BUCKET, preset("large")).notes)
 
+    def test_the_standbys_commands_leave_nothing_of_the_other_role(self) -> None:
+        page = (CHART.parent.parent / "docs/operations/standby.md").read_text()
+        blocks = re.findall(r"(?ms)^( *# values.yaml[^\n]* as ([\w.-]+).*?)^ *```", page)
+        files = {name: yaml.safe_load(text) for text, name in blocks} | {"common.yaml": BUCKET}
+        found = []
+        for command in re.findall(r"(?m)^ +(helm upgrade .*)", page):
+            self.assertIn(" --reset-values ", command)
+            release = Release(*(files[name] for name in re.findall(r"-f (\S+)", command)), parse_values(command))
+            config = release.file("prometheus.yml", "norn-prometheus")
+            has_rules = "rule_selector" in release.file("norn.yml")["norn"]["operator"]
+            drops = "push_relabel_configs" in config.get("norn", {})
+            found.append((has_rules, bool(config.get("remote_write")), drops))
+        self.assertEqual(found, [(False, False, False), (True, True, False), (True, False, False), (False, False, True)])
+
     def test_only_the_small_values_fit_a_node_of_8_gib(self) -> None:
-        nodes = [{"status": {"allocatable": {"memory": memory}}} for memory in ("6920000Ki", "2Gi")]
-        cluster = [known_object("Namespace"), {"kind": "Node", "metadata": {"name": ""}, "items": nodes}]
-        self.assertIn("requests 11.5 GiB, and the largest node offers 6.6 GiB", self.render_beside(cluster, BUCKET).notes)
+        (pod,) = self.install(["Namespace"], BUCKET).planned()["PODS"]
+        self.assertEqual(pod, {"component": "ingester", "memoryBytes": 11.5 * 2**30})
         routing = {"alertmanager": {"config": {"route": {"receiver": "none"}, "receivers": [{"name": "none"}]}}}
-        self.assertNotIn("Pending", self.render_beside(cluster, BUCKET, preset("small"), routing).notes)
+        (pod,) = self.install(["Namespace"], BUCKET, preset("small"), routing).planned()["PODS"]
+        self.assertLessEqual(pod["memoryBytes"], 6_920_000 * 2**10)
         self.assertEqual(preset("small", CHART.parent / "norn-stack"), {"norn": preset("small")})
+
+    def test_helm_needs_no_right_to_nodes_or_pods(self) -> None:
+        self.forbidden = ["Node", "Pod"]
+        for values in (BUCKET, preset("hub"), preset("single"), SPOKE):
+            self.upgrade(self.install(["Namespace"], values), values)
+
+    def test_the_spelling_of_an_installed_request_does_not_count_as_a_restart(self) -> None:
+        values = {"ingester": {"resources": {"limits": {"memory": "4096Mi"}}}}
+        before = self.install(["Namespace"], BUCKET, values)
+        installed = json.loads(json.dumps(before.named("StatefulSet")["norn-ingester"]).replace("4096Mi", "4Gi"))
+        self.assertEqual(self.render_beside([installed], BUCKET, values).planned(), before.planned())
 
     def test_the_size_limit_of_the_store_follows_its_volume(self) -> None:
         before = self.install(["Namespace"], preset("minio"), {"minio": {"size": "200Gi"}})

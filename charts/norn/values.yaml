@@ -70,7 +70,7 @@ doctor:
   # -- Checks that do not fail the release. An autoscaler may yet add nodes in other zones, and a far outage should not block an upgrade
   warnOnly: [zones, clusters]
   skip: []
-  # -- Upgrade although an ingester is down and no other can be spared. Set it only for an upgrade that is the cure
+  # -- Restart ingesters although one is down and no other can be spared. Set it only for an upgrade that is the cure
   allowDegraded: false
 # The pods of hooks, tests and recovery. They run on the nodes that ingesters may use.
 jobs:

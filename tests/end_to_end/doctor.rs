@@ -95,16 +95,41 @@ fn a_bucket_is_tried_with_the_headers_that_its_policy_demands() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_new_eks_cluster_lacks_class_driver_and_zones() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let api = KubeApi::start().await.expect("a port");
+/// Writes the file `kube`, which leads to this server.
+pub(crate) fn write_kubeconfig(dir: &Path, api: &KubeApi) {
     let kubeconfig = json!({
         "current-context": "c",
         "contexts": [{"name": "c", "context": {"cluster": "c"}}],
         "clusters": [{"name": "c", "cluster": {"server": api.url()}}],
     });
-    fs::write(dir.path().join("kube"), kubeconfig.to_string()).expect("a file");
+    fs::write(dir.join("kube"), kubeconfig.to_string()).expect("a file");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_preflight_warns_of_a_pod_that_fits_no_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let api = KubeApi::start().await.expect("a port");
+    write_kubeconfig(dir.path(), &api);
+    for (name, memory) in [("1", "6920000Ki"), ("2", "2Gi")] {
+        api.put("nodes", json!({"metadata": {"name": name}, "status": {"allocatable": {"memory": memory}}}));
+    }
+    let pods = json!([
+        {"component": "ingester", "memoryBytes": 12u64 << 30},
+        {"component": "querier", "memoryBytes": 4u64 << 30},
+    ]);
+    let mut command = norn_command();
+    command.args(["doctor", "--kubernetes.kubeconfig=kube"]).current_dir(dir.path());
+    let output = command.env("NORN_PLANNED_PODS", pods.to_string()).output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && !text.contains("querier"), "{output:?}");
+    assert!(text.contains("ingester pod requests 12.0 GiB, and the largest node offers 6.6 GiB"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_eks_cluster_lacks_class_driver_and_zones() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let api = KubeApi::start().await.expect("a port");
+    write_kubeconfig(dir.path(), &api);
     let node = |name: &str, zone: &str, is_cordoned: bool| {
         let metadata = json!({"name": name, "labels": {"topology.kubernetes.io/zone": zone}});
         api.put("nodes", json!({"metadata": metadata, "spec": {"unschedulable": is_cordoned}}));

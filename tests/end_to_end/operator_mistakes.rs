@@ -3,7 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use crate::harness::{LocalCluster, NO_SCRAPES, NornProcess, until};
+use serde_json::json;
+use tests::kube_api::KubeApi;
+
+use crate::doctor::write_kubeconfig;
+use crate::harness::{LocalCluster, NO_SCRAPES, NornProcess, norn_command, until};
 use crate::long_views::norn;
 use crate::recovery::not_ready;
 
@@ -52,6 +56,26 @@ async fn series_limits_change_only_when_the_ingesters_agree() {
     }
     until("the new limit", async || if limit().await? == 7 { Ok(()) } else { Err("the old one".to_owned()) })
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ingesters_that_start_without_limits_lift_them() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let mut cluster = start(dir).await;
+    let mut restarted = Vec::new();
+    for name in INGESTERS {
+        assert_eq!(until("the state", async || cluster.control_state().await).await.series_limits.total, 100);
+        cluster.kill(name).await;
+        let mut process = start_by_hand(&cluster, dir, name);
+        process.ready().await;
+        restarted.push(process);
+    }
+    until("no limits", async || {
+        let total = cluster.control_state().await?.series_limits.total;
+        if total == 0 { Ok(()) } else { Err(format!("a limit of {total}")) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -126,6 +150,34 @@ async fn the_doctor_refuses_a_restart_beside_a_dead_ingester() {
     assert!(!until_doctor_says(dir, &flags, "ingester-1, ingester-2 are down, which has stopped").await);
     cluster.kill("ingester-0").await;
     assert!(until_doctor_says(dir, &flags, "no ingester answered").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn beside_a_dead_ingester_the_preflight_refuses_only_what_may_stop_another() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let mut cluster = start(dir).await;
+    let api = KubeApi::start().await.expect("a port");
+    write_kubeconfig(dir, &api);
+    let metadata = json!({"namespace": "n", "name": "norn", "annotations": {"norn/pod-template": "old"}});
+    api.put("statefulsets", json!({"metadata": metadata, "spec": {"replicas": 3}}));
+    cluster.kill("ingester-1").await;
+    until_doctor_says(dir, &["--before-restart"], "FAIL  replicas").await;
+    let preflight = |hash: &str, replicas: u32| {
+        let planned = json!({"namespace": "n", "name": "norn", "templateHash": hash, "replicas": replicas});
+        let mut command = norn_command();
+        command.args(DOCTOR).args(["--warn-only=replicas", "--kubernetes.kubeconfig=kube"]).current_dir(dir);
+        command.env("NORN_PLANNED_INGESTERS", planned.to_string()).output().expect("it runs")
+    };
+    for output in [preflight("old", 3), preflight("old", 4)] {
+        assert!(output.status.success(), "{output:?}");
+    }
+    let outputs = [preflight("new", 3), preflight("old", 2)];
+    api.forbid("statefulsets");
+    for output in outputs.into_iter().chain([preflight("old", 3)]) {
+        assert!(String::from_utf8_lossy(&output.stdout).contains("FAIL  replicas"), "{output:?}");
+        assert!(!output.status.success());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-{{/* The arguments and mounts of `norn doctor`, as YAML lists. */}}
+{{/* The arguments, variables and mounts of `norn doctor`, as YAML lists. */}}
 
 {{- define "norn.hasDoctor" -}}
 {{ if and (dig "enabled" true (.Values.doctor | default dict)) (not (include "norn.isOldImage" .)) }}true{{ end }}
@@ -37,12 +37,7 @@
 {{/* Before anything is installed or changed: what needs neither the release's account nor a new Secret. */}}
 {{- define "norn.preflightArgs" }}
 {{- $values := .Values }}
-{{- /* Images before 0.7.0 lack the flag. */}}
-{{- $guardsRestart := and (include "norn.isCluster" .) (not ($values.doctor).allowDegraded) (not (regexMatch `^v?0\.[3-6]\.` $values.image.tag)) }}
-{{- include "norn.doctorArgs" (dict "root" . "skip" (list "credentials" "bucket" "clusters") "needsReplicas" $guardsRestart) }}
-{{- if $guardsRestart }}
-- --before-restart
-{{- end }}
+{{- include "norn.doctorArgs" (dict "root" . "skip" (list "credentials" "bucket" "clusters")) }}
 {{- if $values.alertmanager.config }}
 - --alertmanager.config-file={{ include "norn.alertmanagerFile" . }}
 {{- end }}
@@ -65,6 +60,22 @@
 {{- with include "norn.nodeSelector" $values.ingester }}
 - {{ printf "--kubernetes.node-selector=%s" . | quote }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Not empty if the preflight refuses to stop an ingester while another is down. */}}
+{{- define "norn.guardsRestart" -}}
+{{- $doctor := .Values.doctor | default dict -}}
+{{ if and (include "norn.isCluster" .) (not $doctor.allowDegraded) (not (has "replicas" ($doctor.warnOnly | default list))) }}true{{ end }}
+{{- end }}
+
+{{/* The release that is about to be applied. It is in variables, which older images ignore; they would refuse a new flag. */}}
+{{- define "norn.preflightEnv" }}
+- {name: NORN_PLANNED_PODS, value: {{ include "norn.podSizes" . | quote }}}
+{{- if include "norn.guardsRestart" . }}
+{{- $set := dict "root" . "component" "ingester" }}
+{{- $planned := dict "namespace" .Release.Namespace "name" (include "norn.setName" $set) "templateHash" (include "norn.templateHash" $set) "replicas" (.Values.ingester.replicas | default 1 | int) }}
+- {name: NORN_PLANNED_INGESTERS, value: {{ toJson $planned | quote }}}
 {{- end }}
 {{- end }}
 

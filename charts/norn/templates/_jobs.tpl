@@ -2,7 +2,7 @@
 
 {{/*
 The pod template of such a command, placed like the main component. Takes root, component and args, and optionally:
-account (whose token it gets), mounts, resources, and usesBucket for the identity, variables and extraVolumes of the pods that use the bucket.
+account (whose token it gets), env, mounts, resources, and usesBucket for the identity, variables and extraVolumes of the pods that use the bucket.
 */}}
 {{- define "norn.commandPod" -}}
 {{- $values := .root.Values -}}
@@ -28,7 +28,7 @@ spec:
     - name: {{ .component }}
       {{- include "norn.containerBasics" .root | nindent 6 }}
       args: {{ toJson .args }}
-      {{- with $identity.extraEnv }}
+      {{- with .env | default $identity.extraEnv }}
       env: {{ toJson . }}
       {{- end }}
       {{- with and .usesBucket (include "norn.bucketSecret" .root) }}

@@ -4,7 +4,10 @@
 {{- define "norn.installedResources" -}}
 {{- $name := printf "%s-%s" (include "norn.fullname" .root) .component -}}
 {{- $workload := or (include "norn.installedSet" . | fromJson) (lookup "apps/v1" "Deployment" .root.Release.Namespace $name) -}}
-{{- $pod := or ($workload.spec).template (include "norn.lookupPod" (dict "root" .root "name" (include "norn.setName" .)) | fromJson) -}}
+{{- $pod := ($workload.spec).template | default dict -}}
+{{- if and (not $pod) (has .component (include "norn.sets" .root | fromJsonArray)) -}}
+{{- $pod = include "norn.lookupPod" (dict "root" .root "name" (include "norn.setName" .)) | fromJson -}}
+{{- end -}}
 {{- $resources := dict -}}
 {{- range ($pod.spec).containers }}{{ if eq .name $.role }}{{ $resources = .resources }}{{ end }}{{ end -}}
 {{ toJson $resources }}
@@ -25,6 +28,8 @@ Takes root, component and role, and isNew for a container that replaces none.
 {{- if not (or $settings.equalLimits .isNew) -}}
 {{- if $installed -}}
 {{- $kept = and $isSameLimit ($installed.requests).memory -}}
+{{- /* Kubernetes turns 1024Mi into 1Gi. Another spelling would change the hash of the template, as if the pods restarted. */ -}}
+{{- if and $kept (eq (include "norn.quantity" $kept) (include "norn.quantity" ($limit | default 0))) }}{{ $kept = $limit }}{{ end -}}
 {{- else if not (include "norn.canLookUp" .root) -}}
 {{- $kept = $fallback -}}
 {{- end -}}
@@ -35,7 +40,6 @@ Takes root, component and role, and isNew for a container that replaces none.
 {{- define "norn.memoryWarnings" }}
 {{- $low := list }}
 {{- $raised := list }}
-{{- $pods := dict }}
 {{- range $role := include "norn.roles" . | fromJsonArray }}
 {{- $container := dict "root" $ "role" $role "component" ($.Values.separateRoles | ternary $role (include "norn.mainComponent" $)) }}
 {{- $request := (include "norn.memoryRequest" $container | default "{}" | fromJson).memory | default 0 }}
@@ -43,7 +47,6 @@ Takes root, component and role, and isNew for a container that replaces none.
 {{- $limit := (((index $.Values $role).resources).limits).memory | default 0 }}
 {{- $before := ((include "norn.installedResources" $container | fromJson).requests).memory }}
 {{- $limitBytes := include "norn.quantity" $limit | float64 }}
-{{- $_ := set $pods $container.component (addf (get $pods $container.component | default 0) (minf $bytes ($limitBytes | default $bytes))) }}
 {{- if lt $bytes $limitBytes }}
 {{- $low = append $low (printf "--set %s.resources.requests.memory=%s" $role (toJson $limit | trimAll `"`)) }}
 {{- end }}
@@ -62,23 +65,19 @@ WARNING: some containers request less memory than Norn may use, so a full node c
 WARNING: these containers now request more memory: {{ join ", " . }}. A pod stays Pending until a node has that room, in the zone of its
 volume if it has one. To go back, set resources.requests.memory of these roles, upgrade with doctor.allowDegraded=true, and delete the Pending pod.
 {{- end }}
-{{- include "norn.nodeWarnings" (dict "root" . "pods" $pods) }}
 {{- end }}
 
-{{/* Takes root, and pods: the bytes that each component's pod requests. */}}
-{{- define "norn.nodeWarnings" }}
-{{- $largest := 0.0 }}
-{{- /* A forbidden lookup fails the release. Whoever may create the role of the preflight may list nodes. */}}
-{{- if include "norn.hasDoctor" .root }}
-{{- range (lookup "v1" "Node" "" "").items }}
-{{- $largest = maxf $largest (include "norn.quantity" (((.status).allocatable).memory | default 0)) }}
-{{- end }}
-{{- end }}
-{{- range $component, $bytes := .pods }}
-{{- if and $largest (gt $bytes $largest) }}
-
-WARNING: each {{ $component }} pod requests {{ divf $bytes 1073741824 | printf "%.1f" }} GiB, and the largest node offers {{ divf $largest 1073741824 | printf "%.1f" }} GiB. It stays Pending until there is a larger node.
-Add such nodes, or choose smaller values: values-small.yaml fits nodes of 8 GiB. See docs/kubernetes.md#sizes.
-{{- end }}
-{{- end }}
+{{/* The memory that each component's pod requests, as JSON. */}}
+{{- define "norn.podSizes" -}}
+{{- $pods := list -}}
+{{- range $component := include "norn.components" . | fromJsonArray -}}
+{{- $total := 0.0 -}}
+{{- range $role := include "norn.rolesOfPod" (dict "root" $ "component" $component) | fromJsonArray -}}
+{{- $request := (include "norn.memoryRequest" (dict "root" $ "role" $role "component" $component) | default "{}" | fromJson).memory | default 0 -}}
+{{- $limit := (((index $.Values $role).resources).limits).memory | default $request -}}
+{{- $total = addf $total (minf (include "norn.quantity" $request) (include "norn.quantity" $limit)) -}}
+{{- end -}}
+{{- $pods = append $pods (dict "component" $component "memoryBytes" (int64 $total)) -}}
+{{- end -}}
+{{ toJson $pods }}
 {{- end }}

@@ -7,10 +7,13 @@ What a StatefulSet keeps from its creation: docs/design/program.md#upgrading-sta
 {{ lookup "apps/v1" "StatefulSet" .root.Release.Namespace .name | toJson }}
 {{- end }}
 
-{{/* One of the first pods of the set called `name` as JSON, or {}. They outlive a set that was deleted with --cascade=orphan. */}}
+{{/*
+One of the first pods of the set called `name` as JSON, or {}. They outlive a set that was deleted with --cascade=orphan.
+An installation does not look, since a forbidden lookup would fail it.
+*/}}
 {{- define "norn.lookupPod" -}}
 {{- $pod := dict -}}
-{{- range until 3 }}{{ $pod = or $pod (lookup "v1" "Pod" $.root.Release.Namespace (printf "%s-%d" $.name .)) }}{{ end -}}
+{{- range until (.root.Release.IsUpgrade | ternary 3 0) }}{{ $pod = or $pod (lookup "v1" "Pod" $.root.Release.Namespace (printf "%s-%d" $.name .)) }}{{ end -}}
 {{ toJson $pod }}
 {{- end }}
 
@@ -74,4 +77,20 @@ volumeClaimTemplates:
 {{ if not (hasKey (default dict .annotations) "norn/placement-rules") }}true{{ end }}
 {{- end -}}
 {{- end -}}
+{{- end }}
+
+{{/* The roles in the pods of a component, as JSON. */}}
+{{- define "norn.rolesOfPod" -}}
+{{- if eq .component "admin" }}["querier"]
+{{- else if .root.Values.separateRoles }}{{ list .component | toJson }}
+{{- else }}{{ include "norn.roles" .root }}{{ end -}}
+{{- end }}
+
+{{- define "norn.podTemplate" -}}
+{{ include "norn.pod" (dict "root" .root "component" .component "roles" (include "norn.rolesOfPod" . | fromJsonArray) "keepsPlacement" (include "norn.keepsPlacement" .)) }}
+{{- end }}
+
+{{/* Changes exactly when the pods restart. The preflight compares it with that of the installed set. */}}
+{{- define "norn.templateHash" -}}
+{{ include "norn.podTemplate" . | fromYaml | toJson | sha256sum }}
 {{- end }}

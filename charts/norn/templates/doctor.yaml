@@ -25,9 +25,27 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $rights }}}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+{{- if include "norn.guardsRestart" . }}
 ---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "norn.metadata" (dict "root" . "name" $name "component" "preflight" "isHook" true) | nindent 2 }}
+rules:
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "norn.setName" (dict "root" . "component" "ingester") }}], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "norn.metadata" (dict "root" . "name" $name "component" "preflight" "isHook" true) | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+{{- end }}
+---
+{{- $env := include "norn.preflightEnv" . | fromYamlArray }}
 {{- $args := include "norn.preflightArgs" . | fromYamlArray | uniq }}
-{{ include "norn.hook" (dict "root" . "component" "preflight" "events" "pre-install,pre-upgrade" "retries" 0 "account" $name "args" $args "mounts" (include "norn.preflightMounts" .)) }}
+{{ include "norn.hook" (dict "root" . "component" "preflight" "events" "pre-install,pre-upgrade" "retries" 0 "account" $name "args" $args "env" $env "mounts" (include "norn.preflightMounts" .)) }}
 ---
 {{- $pod := dict "root" . "usesBucket" true "mounts" (include "norn.installedMounts" .) }}
 {{- if (.Values.storageClass).create }}{{ $_ := set $pod "account" (include "norn.account" (dict "root" . "role" "ingester")) }}{{ end }}

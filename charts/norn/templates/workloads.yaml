@@ -1,21 +1,23 @@
 {{- $name := include "norn.fullname" . }}
-{{- $all := include "norn.roles" . | fromJsonArray }}
 {{- $components := include "norn.components" . | fromJsonArray }}
 {{- if .Values.adminApi.enabled }}{{ $components = append $components "admin" }}{{ end }}
 {{- range $component := $components }}
 {{- $values := index $.Values $component }}
-{{- $roles := $.Values.separateRoles | ternary (list $component) $all }}
-{{- if eq $component "admin" }}{{ $values = dict "replicas" 1 }}{{ $roles = list "querier" }}{{ end }}
+{{- if eq $component "admin" }}{{ $values = dict "replicas" 1 }}{{ end }}
 {{- $isSet := has $component (include "norn.sets" $ | fromJsonArray) }}
 {{- $set := dict "root" $ "component" $component "name" $component }}
-{{- $keepsPlacement := include "norn.keepsPlacement" $set }}
+{{- $roles := include "norn.rolesOfPod" $set | fromJsonArray }}
 ---
 apiVersion: apps/v1
 kind: {{ $isSet | ternary "StatefulSet" "Deployment" }}
 metadata:
   {{- include "norn.metadata" (dict "root" $ "name" (and $isSet (include "norn.setName" $set) | default (printf "%s-%s" $name $component)) "component" $component) | nindent 2 }}
-  {{- if and (eq $component "ingester") (not $keepsPlacement) }}
-  annotations: {norn/placement-rules: "true"}
+  {{- if eq $component "ingester" }}
+  annotations:
+    norn/pod-template: {{ include "norn.templateHash" $set | quote }}
+    {{- if not (include "norn.keepsPlacement" $set) }}
+    norn/placement-rules: "true"
+    {{- end }}
   {{- end }}
 spec:
   {{- if not ($values.autoscaling).enabled }}
@@ -27,7 +29,7 @@ spec:
       {{- include "norn.selector" $ | nindent 6 }}
       app.kubernetes.io/component: {{ $component }}
   template:
-    {{- include "norn.pod" (dict "root" $ "component" $component "roles" $roles "keepsPlacement" $keepsPlacement) | nindent 4 }}
+    {{- include "norn.podTemplate" $set | nindent 4 }}
   {{- if $isSet }}
   serviceName: {{ $name }}-{{ $component }}
   # Ingesters wait for one another, at the first start as after a loss of power everywhere.

@@ -4,6 +4,7 @@
 
 mod files;
 mod kubernetes;
+mod preflight;
 mod receivers;
 mod replicas;
 mod services;
@@ -15,6 +16,7 @@ use discovery::Config;
 use futures::future::join_all;
 use server::fatal::FatalError;
 
+use self::preflight::PlannedRelease;
 use crate::cli::{DoctorCheck, DoctorFlags};
 
 /// One result of a check.
@@ -22,6 +24,8 @@ enum Finding {
     Passed(String),
     Warning(String),
     Failure(String),
+    /// A failure that `--warn-only` does not lift.
+    Refusal(String),
 }
 
 impl Finding {
@@ -40,6 +44,7 @@ impl Finding {
 /// When a check failed, or the flags name nothing to check.
 pub(crate) fn run(flags: &DoctorFlags) -> Result<(), FatalError> {
     let config = files::usable_config(flags);
+    let planned = PlannedRelease::from_environment()?;
     crate::tools::print(async |out| {
         let checks = DoctorCheck::value_variants().iter().filter(|check| !flags.skipped.contains(check));
         let in_time = async |check: &DoctorCheck| {
@@ -51,7 +56,7 @@ pub(crate) fn run(flags: &DoctorFlags) -> Result<(), FatalError> {
             };
             (
                 *check,
-                tokio::time::timeout(flags.timeout, examine(*check, flags, &config))
+                tokio::time::timeout(flags.timeout, examine(*check, flags, &config, &planned))
                     .await
                     .unwrap_or_else(late),
             )
@@ -63,11 +68,12 @@ pub(crate) fn run(flags: &DoctorFlags) -> Result<(), FatalError> {
             for finding in findings {
                 let (verdict, text) = match finding {
                     Finding::Passed(text) => ("ok  ", text),
-                    Finding::Failure(text) if !flags.warn_only.contains(&check) => {
+                    Finding::Warning(text) => ("warn", text),
+                    Finding::Failure(text) if flags.warn_only.contains(&check) => ("warn", text),
+                    Finding::Failure(text) | Finding::Refusal(text) => {
                         failures += 1;
                         ("FAIL", text)
                     }
-                    Finding::Warning(text) | Finding::Failure(text) => ("warn", text),
                 };
                 let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
                 report += &format!("{verdict}  {}: {text}\n", name.get_name());
@@ -84,7 +90,12 @@ pub(crate) fn run(flags: &DoctorFlags) -> Result<(), FatalError> {
 }
 
 /// Runs one check; it finds nothing if its subject is not configured.
-async fn examine(check: DoctorCheck, flags: &DoctorFlags, config: &Config) -> Vec<Finding> {
+async fn examine(
+    check: DoctorCheck,
+    flags: &DoctorFlags,
+    config: &Config,
+    planned: &PlannedRelease,
+) -> Vec<Finding> {
     match check {
         DoctorCheck::Config => files::config(flags, config),
         DoctorCheck::Rules => files::rules(flags, config),
@@ -96,8 +107,15 @@ async fn examine(check: DoctorCheck, flags: &DoctorFlags, config: &Config) -> Ve
         DoctorCheck::StorageClass => {
             Box::pin(kubernetes::storage_classes(flags)).await.unwrap_or_else(kubernetes::unknown)
         }
-        DoctorCheck::Zones => Box::pin(kubernetes::zones(flags)).await.unwrap_or_else(kubernetes::unknown),
-        DoctorCheck::Replicas => Box::pin(replicas::check(flags, &config.norn)).await,
+        DoctorCheck::Zones => {
+            let mut findings = Box::pin(kubernetes::zones(flags)).await.unwrap_or_else(kubernetes::unknown);
+            // Sizes only warn, so a failure to read them must not stop a release either.
+            findings.extend(Box::pin(planned.check_sizes(flags)).await.unwrap_or_else(|error| {
+                vec![Finding::Warning(format!("the sizes of nodes are not checked: {error}"))]
+            }));
+            findings
+        }
+        DoctorCheck::Replicas => Box::pin(planned.check_replicas(flags, &config.norn)).await,
         DoctorCheck::Clusters => services::clusters(config).await,
         DoctorCheck::Receivers => Box::pin(receivers::check(config, flags.timeout)).await,
     }

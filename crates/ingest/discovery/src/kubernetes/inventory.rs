@@ -1,9 +1,9 @@
-//! What a Kubernetes cluster offers to an installation: storage classes, their drivers, and zones. Read once, for `norn doctor`.
+//! What a Kubernetes cluster offers to an installation: storage classes, their drivers, and nodes, and what is installed. Read once, for `norn doctor`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use config::discovery::KubernetesServer;
-use kube::api::ListParams;
+use kube::api::{GetParams, ListParams};
 use kube::core::Request;
 use kube::{Client, Error};
 
@@ -14,6 +14,7 @@ use crate::lenient::lenient;
 
 const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 const PAGE_OBJECTS_MAX: u32 = 500;
+const NOT_FOUND: u16 = 404;
 
 /// Reads the inventory from an API server.
 pub struct ClusterInventory(Client);
@@ -33,7 +34,16 @@ pub struct VolumeClass {
     pub is_expandable: bool,
 }
 
-/// Why a list could not be read.
+/// A StatefulSet.
+#[derive(Clone, Debug)]
+pub struct InstalledSet {
+    /// Those of the set itself, not of its pods.
+    pub annotations: BTreeMap<String, String>,
+    /// How many pods it should have.
+    pub replicas: u32,
+}
+
+/// Why objects could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum InventoryError {
     /// The caller lacks the right.
@@ -51,11 +61,14 @@ lenient! {
     InventoryObject {
         metadata: Metadata,
         spec: InventorySpec,
+        status: InventoryStatus,
         provisioner: String,
         volume_binding_mode: String,
         allow_volume_expansion: bool,
     }
-    InventorySpec { unschedulable: bool, }
+    InventorySpec { unschedulable: bool, replicas: u32, }
+    InventoryStatus { allocatable: InventoryResources, }
+    InventoryResources { memory: String, }
 }
 
 impl ClusterInventory {
@@ -105,6 +118,36 @@ impl ClusterInventory {
         Ok(nodes.filter_map(|mut node| node.metadata.labels.remove(NODE_ZONE_LABEL)).collect())
     }
 
+    /// Returns the memory that the largest node offers to pods, in bytes; `None` if no node says.
+    ///
+    /// # Errors
+    /// When the API server refuses, or does not answer.
+    pub async fn largest_node_bytes(&self) -> Result<Option<u64>, InventoryError> {
+        let nodes = self.list("/api/v1/nodes", "").await?;
+        Ok(nodes.iter().filter_map(|node| parse_bytes(&node.status.allocatable.memory)).max())
+    }
+
+    /// Returns a StatefulSet; `None` if there is none.
+    ///
+    /// # Errors
+    /// When the API server refuses, or does not answer.
+    pub async fn stateful_set(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<InstalledSet>, InventoryError> {
+        let request = Request::new(format!("/apis/apps/v1/namespaces/{namespace}/statefulsets"))
+            .get(name, &GetParams::default())
+            .map_err(|error| InventoryError::Unavailable(error.to_string()))?;
+        match in_time(self.0.request::<InventoryObject>(request)).await {
+            Ok(set) => {
+                Ok(Some(InstalledSet { annotations: set.metadata.annotations, replicas: set.spec.replicas }))
+            }
+            Err(Error::Api(status)) if status.code == NOT_FOUND => Ok(None),
+            Err(error) => Err(classify(&error)),
+        }
+    }
+
     async fn list(&self, path: &str, selector: &str) -> Result<Vec<InventoryObject>, InventoryError> {
         let mut parameters = ListParams::default().labels(selector).limit(PAGE_OBJECTS_MAX);
         let mut objects = Vec::new();
@@ -112,12 +155,7 @@ impl ClusterInventory {
             let request = Request::new(path).list(&parameters);
             let request = request.map_err(|error| InventoryError::Unavailable(error.to_string()))?;
             let page: InventoryPage =
-                in_time(self.0.request(request)).await.map_err(|error| match &error {
-                    Error::Api(status) if status.code == FORBIDDEN => {
-                        InventoryError::Forbidden(reason(&error))
-                    }
-                    _ => InventoryError::Unavailable(reason(&error)),
-                })?;
+                in_time(self.0.request(request)).await.map_err(|error| classify(&error))?;
             objects.extend(page.items);
             if page.metadata.r#continue.is_empty() {
                 return Ok(objects);
@@ -125,4 +163,31 @@ impl ClusterInventory {
             parameters = parameters.continue_token(&page.metadata.r#continue);
         }
     }
+}
+
+fn classify(error: &Error) -> InventoryError {
+    match error {
+        Error::Api(status) if status.code == FORBIDDEN => InventoryError::Forbidden(reason(error)),
+        _ => InventoryError::Unavailable(reason(error)),
+    }
+}
+
+/// Reads a quantity in the form that the API server gives it, such as `6920000Ki`.
+fn parse_bytes(quantity: &str) -> Option<u64> {
+    let digits = quantity.trim_end_matches(char::is_alphabetic);
+    let number: u64 = digits.parse().ok()?;
+    let factor: u64 = match &quantity[digits.len()..] {
+        "m" => return Some(number / 1000),
+        "" => 1,
+        "k" => 1000,
+        "M" => 1_000_000,
+        "G" => 1_000_000_000,
+        "T" => 1_000_000_000_000,
+        "Ki" => 1 << 10,
+        "Mi" => 1 << 20,
+        "Gi" => 1 << 30,
+        "Ti" => 1 << 40,
+        _ => return None,
+    };
+    number.checked_mul(factor)
 }

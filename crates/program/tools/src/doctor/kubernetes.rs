@@ -13,7 +13,7 @@ const EBS_DRIVER: &str = "ebs.csi.aws.com";
 /// Both need that driver, which EKS does not install by itself. Other provisioners need not register a driver.
 const EBS_PROVISIONERS: [&str; 2] = [EBS_DRIVER, "kubernetes.io/aws-ebs"];
 
-async fn connect(flags: &DoctorFlags) -> Result<ClusterInventory, InventoryError> {
+pub(super) async fn connect(flags: &DoctorFlags) -> Result<ClusterInventory, InventoryError> {
     let own = || {
         KubernetesServer::own(ValueSources {
             base_dir: Path::new("."),
