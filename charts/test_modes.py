@@ -33,6 +33,20 @@ class Modes(unittest.TestCase):
         self.assertIn("--web.external-url=http://norn.monitoring:9090", release.args("norn-querier"))
         self.assertIn("--config.prometheus-file=/etc/norn/prometheus/prometheus.yml", release.args("norn-querier"))
 
+    def test_a_hub_gets_a_token_and_a_role_only_to_discover_alertmanagers(self) -> None:
+        for found_by, discovers in (
+            ({"static_configs": [{"targets": ["norn.eu:9090"]}]}, False),
+            ({"kubernetes_sd_configs": [{"role": "endpointslice"}]}, True),
+        ):
+            values = {"doctor": {"enabled": False}, "prometheusConfig": {"alerting": {"alertmanagers": [found_by]}}}
+            release = Release(preset("hub"), values)
+            pod = release.named("Deployment")["norn-querier"]["spec"]["template"]["spec"]
+            self.assertIs(pod["automountServiceAccountToken"], discovers)
+            accounts = [one["subjects"][0]["name"] for one in release.named("ClusterRoleBinding").values()]
+            self.assertEqual(accounts, [pod["serviceAccountName"]] if discovers else [])
+            verbs = {verb for one in release.named("ClusterRole").values() for rule in one["rules"] for verb in rule["verbs"]}
+            self.assertEqual(verbs, {"get", "list", "watch"} if discovers else set())
+
     def test_a_spoke_has_no_volume_and_no_rules(self) -> None:
         release = Release(SPOKE)
         self.assertIn("--agent", release.args("norn-standalone"))

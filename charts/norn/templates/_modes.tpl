@@ -28,6 +28,13 @@ What runs in each mode. A role is a container, a component a workload.
 {{ if not (has (include "norn.mode" .) (list "hub" "readonly")) }}true{{ end }}
 {{- end }}
 
+{{/* Not empty if it is a hub that asks the API server for its Alertmanagers. */}}
+{{- define "norn.discoversAlertmanagers" -}}
+{{- if eq (include "norn.mode" .) "hub" -}}
+{{ range ((.Values.prometheusConfig).alerting).alertmanagers }}{{ if .kubernetes_sd_configs }}true{{ end }}{{ end }}
+{{- end -}}
+{{- end }}
+
 {{- define "norn.hasBucket" -}}
 {{ if or .Values.objectStore.bucket .Values.objectStore.configSecret }}true{{ end }}
 {{- end }}

@@ -87,7 +87,7 @@ metadata:
 spec:
   serviceAccountName: {{ include "norn.account" (dict "root" .root "role" .component) }}
   # Whoever looks for targets or resources, and an ingester about its StatefulSet, asks the API server.
-  automountServiceAccountToken: {{ or (has .component (list "ingester" "scraper" "ruler" "standalone")) (and (eq .component "alertmanager") (kindIs "map" $values.alertmanagerConfigSelector)) }}
+  automountServiceAccountToken: {{ or (has .component (list "ingester" "scraper" "ruler" "standalone")) (and (eq .component "alertmanager") (kindIs "map" $values.alertmanagerConfigSelector)) (not (empty (include "norn.discoversAlertmanagers" .root))) }}
   # More than Karpenter's limit for a node would have pods deleted past their budget.
   terminationGracePeriodSeconds: {{ $role.terminationGracePeriodSeconds | default (add $preStop (eq .component "ingester" | ternary 295 55)) }}
   {{- with $role.priorityClassName }}

@@ -23,7 +23,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end }}
-{{- if include "norn.discovers" . }}
+{{- if or (include "norn.discovers" .) (include "norn.discoversAlertmanagers" .) }}
 ---
 # What scrapers, rulers and Alertmanagers look at to find targets, rules and routes. Not nodes/proxy, which runs commands in pods.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -36,6 +36,7 @@ rules:
   - {apiGroups: [""], resources: [nodes, services, endpoints, pods, namespaces], verbs: [get, list, watch]}
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch]}
   - {apiGroups: [networking.k8s.io], resources: [ingresses], verbs: [get, list, watch]}
+  {{- if include "norn.discovers" . }}
   - {apiGroups: [""], resources: [nodes/metrics], verbs: [get]}
   - {nonResourceURLs: [/metrics, /metrics/slis], verbs: [get]}
   - apiGroups: [monitoring.coreos.com]
@@ -43,6 +44,7 @@ rules:
     verbs: [get, list, watch]
   # Says on a resource why it is left out.
   - {apiGroups: [""], resources: [events], verbs: [create]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

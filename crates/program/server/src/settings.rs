@@ -276,8 +276,12 @@ pub(crate) fn standalone(
 /// Also returns an error in a part that the role does not use.
 fn config_of_role(role: MemberRole, flags: &RoleFlags) -> Result<(Config, Option<String>), FatalError> {
     let (mut config, mut ignored) = read_for(Some(role), &flags.config_file)?;
+    let is_hub = querier_mode_of(role, &config.norn) == QuerierMode::Tier;
+    if is_hub && flags.prometheus_file.is_none() {
+        (config, ignored) = unused::read_for_hub(&flags.config_file)?;
+    }
     if let Some(file) = &flags.prometheus_file {
-        let (main, error) = read_for(Some(role), file)?;
+        let (main, error) = if is_hub { unused::read_for_hub(file)? } else { read_for(Some(role), file)? };
         let node = std::mem::replace(&mut config, main);
         config.take_norn_from(node);
         ignored = error.or(ignored);

@@ -30,11 +30,23 @@ const USERS: [(&str, &[MemberRole]); 11] = [
 /// # Errors
 /// Those of [`super::read`], if there is an error in a part that the caller uses.
 pub fn read_for(role: Option<MemberRole>, file: &Path) -> Result<(Config, Option<String>), FatalError> {
+    read_using(file, |_, users| role.is_some_and(|role| users.contains(&role)))
+}
+
+/// Reads as [`read_for`] does for a querier without a cluster, which sends its own alarms.
+pub(super) fn read_for_hub(file: &Path) -> Result<(Config, Option<String>), FatalError> {
+    read_using(file, |key, users| key == "alerting" || users.contains(&Querier))
+}
+
+fn read_using(
+    file: &Path,
+    is_used: impl Fn(&str, &[MemberRole]) -> bool,
+) -> Result<(Config, Option<String>), FatalError> {
     let error = match super::read(file) {
         Ok(config) => return Ok((config, None)),
         Err(error) => error,
     };
-    let unused = USERS.iter().filter(|(_, users)| !role.is_some_and(|role| users.contains(&role)));
+    let unused = USERS.iter().filter(|(key, users)| !is_used(key, users));
     let unused: Vec<&str> = unused.map(|(key, _)| *key).collect();
     let parse = |text: &str, sources: ValueSources<'_>| config::parse_without(text, sources, &unused);
     match super::read_with(file, &parse) {
