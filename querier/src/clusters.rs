@@ -6,6 +6,7 @@
 //!    querier announces of the local cluster.
 //! 3. `choice` makes the sources of a query from them, `rule_scope` those of a rule, and `as_cluster` those of a query that
 //!    takes the view of one cluster. `crate::fan_out` reads them.
+//! 4. `health` says what is wrong with each entry, for the status, the gauges and the alarms.
 //!
 //! Invariants: an entry is never silently skipped: it answers, or is reported as missing. No cluster is read over two routes,
 //! so nothing is counted twice.
@@ -13,9 +14,11 @@
 mod as_cluster;
 mod choice;
 mod files;
+mod health;
 mod own;
 mod rule_scope;
 
+use std::collections::BTreeSet;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -28,17 +31,17 @@ use promql::Engine;
 use remote_read::RemoteReads;
 use service::ServiceContext;
 
-pub(crate) use self::choice::{ChosenClusters, UnknownCluster};
+pub(crate) use self::choice::ChosenClusters;
 pub use self::files::ClusterList;
 pub(crate) use self::own::OwnCluster;
 pub(crate) use self::rule_scope::RuleViews;
 use crate::local::late;
 use crate::metrics::EntryMetrics;
-use crate::sources::known::ways;
+use crate::sources::routes::{choose_routes, drop_answered_assumptions, refuse_copies};
 use crate::sources::same_labels::{leave_one, set_times};
 use crate::sources::thanos_stores::ThanosStores;
 use crate::sources::watch::{FollowedEntry, WatchedStatus};
-use crate::sources::{KnownCluster, RemoteQuerier};
+use crate::sources::{KnownCluster, RemoteQuerier, SourceOptions};
 use crate::{ClusterConfigError, QuerierError};
 
 /// How queries over many clusters are answered.
@@ -149,21 +152,28 @@ impl ClusterSet {
 
     /// Returns the local cluster's description, and the entries, each with the clusters that are read through it.
     pub(crate) fn parties(&self) -> (Option<KnownCluster>, Vec<RemoteQuerier>) {
+        self.parties_for(&Arc::new(self.options(Completeness::Strict, QueryAdmission::EXEMPT)))
+    }
+
+    /// Returns the same for one request, by routes that avoid the queriers which it has passed.
+    fn parties_for(&self, options: &Arc<SourceOptions>) -> (Option<KnownCluster>, Vec<RemoteQuerier>) {
         let (name, mut own) = self.identity();
         let entries = self.entries();
         let status = |entry: &Arc<FollowedEntry>| entry.status().borrow().clone();
-        let statuses: Vec<_> =
+        let mut statuses: Vec<_> =
             entries.iter().map(|entry| (entry.config.name.as_str(), status(entry))).collect();
-        let mut ways = ways(&name, own.as_ref().map(|own| own.uuid.as_str()), &statuses);
+        refuse_copies(own.as_ref(), &mut statuses);
+        let mut ways =
+            choose_routes(&name, own.as_ref().map(|own| own.uuid.as_str()), &options.path, &statuses);
         let mirror_of: Vec<_> = entries.iter().map(|entry| entry.config.mirror_of.as_deref()).collect();
         leave_one(&mut ways, &statuses, &mirror_of);
         let far = ways.iter_mut().zip(entries.iter()).flat_map(|(clusters, entry)| {
             clusters.iter_mut().map(move |known| (known, entry.config.since_ms))
         });
         set_times(own.iter_mut().map(|known| (known, self.thanos.own_since_ms)).chain(far));
-        let options = Arc::new(self.options(Completeness::Strict, QueryAdmission::EXEMPT));
+        drop_answered_assumptions(own.as_ref(), &mut ways);
         let remote = |((entry, (_, status)), clusters): ((&Arc<FollowedEntry>, _), _)| {
-            RemoteQuerier::new(Arc::clone(entry), status, clusters, Arc::clone(&options), self.limits.timeout)
+            RemoteQuerier::new(Arc::clone(entry), status, clusters, Arc::clone(options))
         };
         let remotes = entries.iter().zip(statuses).zip(ways).map(remote).collect();
         (own, remotes)
@@ -186,9 +196,16 @@ impl ClusterSet {
         own.known().map(with_late).into_iter().collect()
     }
 
-    /// Returns the remote clusters and the sources of Thanos, for display.
-    pub(crate) fn others(&self) -> Vec<OtherCluster> {
-        self.parties().1.iter().map(RemoteQuerier::displayed).chain(self.thanos.displayed()).collect()
+    /// Returns the names of the Thanos sources that this querier reads as a hub, or that hubs behind it read. Callers get nothing of
+    /// them. A member's sources are left out, since they usually hold only its past.
+    pub(crate) fn unserved_thanos_sources(&self, remotes: &[RemoteQuerier]) -> Vec<String> {
+        let own = self.thanos.names().filter(|_| self.own.is_none());
+        // An entry through which nothing is read may lead back here, and would keep a removed name going round.
+        let behind = remotes
+            .iter()
+            .filter(|remote| !remote.clusters.is_empty())
+            .flat_map(RemoteQuerier::thanos_sources);
+        own.chain(behind).cloned().collect::<BTreeSet<_>>().into_iter().collect()
     }
 }
 

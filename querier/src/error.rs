@@ -30,6 +30,9 @@ pub enum ClusterConfigError {
     /// A file of clusters cannot be read.
     #[error("{0}: {1}")]
     UnreadableFile(PathBuf, io::Error),
+    /// A file of clusters has no content, as after a failed generator.
+    #[error("{0}: is empty: write [] to list no clusters")]
+    EmptyFile(PathBuf),
     /// A file of clusters has invalid content.
     #[error("{0}: {1}")]
     InvalidFile(PathBuf, ConfigError),

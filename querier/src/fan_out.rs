@@ -46,8 +46,42 @@ pub(crate) struct FanOutOptions {
     pub(crate) clusters: Arc<[HeldCluster]>,
     /// The maximum number of series of a selector.
     pub(crate) series_max: usize,
+    pub(crate) completeness: Completeness,
     /// A requested name that no cluster has.
     pub(crate) unknown: Option<String>,
+    pub(crate) unserved: UnservedClusters,
+    /// The warnings that hold whatever is read.
+    pub(crate) warnings: Vec<String>,
+    /// Whether lists may have the own values that a missing cluster has announced. They come from the series of all tenants.
+    pub(crate) shows_own_values: bool,
+}
+
+impl FanOutOptions {
+    /// Returns whether a requested cluster is not among the sources. Only a select or a list reports that.
+    fn lacks_cluster(&self) -> bool {
+        self.unknown.is_some() || !self.unserved.names.is_empty()
+    }
+}
+
+/// The clusters that another querier has asked for, and that this one does not know. Each counts as a missing source.
+pub(crate) struct UnservedClusters {
+    pub(crate) names: Vec<String>,
+    pub(crate) completeness: Completeness,
+}
+
+impl UnservedClusters {
+    /// Returns a warning for each.
+    ///
+    /// # Errors
+    /// If there is one, and the response may not lack it.
+    pub(crate) fn excuse(&self, kind: ReadKind) -> Result<Vec<String>, StorageError> {
+        let excuse = |name: &String| {
+            let text = format!("cluster {}: it is not behind this querier any more", quote(name));
+            let error = StorageError::new(ErrorKind::Unavailable, text);
+            if kind.excuses(self.completeness, &error) { Ok(partial_warning(&error)) } else { Err(error) }
+        };
+        self.names.iter().map(excuse).collect()
+    }
 }
 
 /// What is read, which decides whether a source may be missing.
@@ -81,8 +115,13 @@ pub(crate) fn check_names(unknown: Option<&str>) -> Result<(), StorageError> {
 }
 
 /// Lists a label's values in one source. A missing cluster keeps its external value in the list: Grafana drops a list's warnings,
-/// and its panels get theirs only if they still ask for that cluster.
-async fn list_values(source: &dyn Source, name: &str, request: &LabelRequest) -> Listed<String> {
+/// and its panels get theirs only if they still ask for that cluster. The same holds for the spokes that send to it.
+async fn list_values(
+    source: &dyn Source,
+    name: &str,
+    request: &LabelRequest,
+    options: &FanOutOptions,
+) -> Listed<String> {
     let mut list = match source.label_values(name, request).await {
         // Some of its shards are missing. A querier over several clusters knows whose, and has added that value itself.
         Ok(list)
@@ -99,6 +138,9 @@ async fn list_values(source: &dyn Source, name: &str, request: &LabelRequest) ->
     let wanted = Selection::from_list(request);
     for known in source.clusters() {
         list.values.extend(wanted.iter().find_map(|one| known.selected_value(name, one)).cloned());
+        if options.shows_own_values {
+            list.values.extend(wanted.iter().flat_map(|one| known.selected_own_values(name, one)));
+        }
     }
     Ok(list)
 }
@@ -125,6 +167,7 @@ impl FanOut {
         call: &SourceCall<'a, T>,
     ) -> Result<(Vec<T>, Vec<String>), StorageError> {
         check_names(self.options.unknown.as_deref())?;
+        let unserved = self.options.unserved.excuse(kind)?;
         let mut calls = Vec::with_capacity(self.members.len());
         for member in &self.members {
             calls.push(async move {
@@ -142,7 +185,7 @@ impl FanOut {
             });
         }
         let (responses, warnings): (Vec<_>, Vec<_>) = try_join_all(calls).await?.into_iter().unzip();
-        Ok((responses.into_iter().flatten().collect(), warnings.concat()))
+        Ok((responses.into_iter().flatten().collect(), [unserved, warnings.concat()].concat()))
     }
 
     /// Selects from all sources, without merging.
@@ -155,7 +198,11 @@ impl FanOut {
         let mut warnings =
             alike_warnings(self.needed(&wanted).into_iter().flat_map(|member| member.clusters()));
         let mut request = request.clone();
-        if !warnings.is_empty() {
+        if let Some(warning) = warnings.first() {
+            // Such a caller cannot pass on the warning, and the merge may lose the series of one cluster.
+            if self.options.completeness == Completeness::Exact {
+                return Err(StorageError::new(ErrorKind::Unavailable, warning.clone()));
+            }
             // Intervals of two clusters cannot be merged as replicas.
             request.resolution.preferred_ms = 0;
         }
@@ -227,8 +274,11 @@ impl Queryable for FanOut {
     ) -> Result<LabelResponse<String>, StorageError> {
         let longer = lists::one_more(request);
         let wanted = Selection::from_list(request);
-        let responses =
-            self.ask(&wanted, ReadKind::List, &|source| Box::pin(list_values(source, name, &longer))).await?;
+        let responses = self
+            .ask(&wanted, ReadKind::List, &|source| {
+                Box::pin(list_values(source, name, &longer, &self.options))
+            })
+            .await?;
         Ok(lists::merged(responses, request.limit))
     }
 
@@ -256,6 +306,7 @@ impl Queryable for FanOut {
 
     async fn cardinality(&self, entries_max: usize) -> Result<SeriesCardinality, StorageError> {
         check_names(self.options.unknown.as_deref())?;
+        self.options.unserved.excuse(ReadKind::Samples)?;
         let sources = || self.members.iter().map(|member| &member.source);
         let is_one = sources().map(|source| source.clusters().len()).sum::<usize>() == 1;
         let only = sources().find(|source| is_one && !source.clusters().is_empty());
@@ -284,7 +335,8 @@ impl Queryable for FanOut {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.members.iter().flat_map(|member| member.source.view_warnings()).collect()
+        let sources = self.members.iter().flat_map(|member| member.source.view_warnings());
+        sources.chain(self.options.warnings.iter().cloned()).collect()
     }
 
     async fn changes(&self, since: &DataMark, selects: &[SelectRequest]) -> Option<DataChanges> {

@@ -157,7 +157,7 @@ impl QuerierRole {
         &self.alarms.url
     }
 
-    /// Makes the API list these Alertmanagers instead of the rulers'. Call it before [`QuerierRole::http_routes`].
+    /// Makes the API list these Alertmanagers instead of the rulers'. Call it before asking for any routes.
     pub fn set_alertmanagers(&mut self, list: impl Fn() -> Alertmanagers + Send + Sync + 'static) {
         self.alertmanagers = Some(Arc::new(list));
     }
@@ -250,6 +250,7 @@ impl QuerierRole {
             queries: Arc::clone(&self.queries),
             rulers: self.rulers(),
             alarms: Arc::clone(&self.alarms),
+            alertmanagers: self.alertmanagers.clone(),
             scrapers: self.scrapers(),
             shutdown: self.context.shutdown(),
         }))

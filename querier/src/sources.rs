@@ -1,9 +1,10 @@
 //! What a query reads from: the own cluster (`own`), other clusters of Norn (`cluster`), stores of Thanos (`thanos`) and servers
 //! of `remote_read` (`remote_read`).
 //!
-//! For another cluster, `watch` follows its entry in the configuration, `known` keeps what it announces, and `remote` sends it
-//! requests. `same_labels` chooses among clusters that hold the same data. `thanos_stores` does all that for Thanos. Both call
-//! through `connections`, which retries and hedges.
+//! For another cluster, `watch` follows its entry in the configuration, `known` keeps what it announces, `routes` chooses
+//! the entry that reads it, and `remote` sends it requests. `same_labels` chooses among clusters that hold the same data.
+//! `thanos_stores` does all that for Thanos. Both resolve their addresses in `names`, and call through `connections`, which retries
+//! and hedges.
 //!
 //! A [`Source`] answers for itself alone. All that concerns several of them is in `fan_out`: which ones are asked, what happens when
 //! one is away, limits on the total, and merging. The trait has no default methods, so that a new feature cannot be lost in one kind
@@ -16,9 +17,11 @@ mod connections;
 pub(crate) mod decoded;
 pub(crate) mod known;
 mod mixed_addresses;
+mod names;
 mod own;
 pub(crate) mod remote;
 mod remote_read;
+pub(crate) mod routes;
 pub(crate) mod same_labels;
 mod thanos;
 pub(crate) mod thanos_stores;
@@ -27,6 +30,7 @@ pub(crate) mod watch;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::{Completeness, QueryAdmission};
 use async_trait::async_trait;
@@ -120,6 +124,10 @@ pub(crate) struct SourceOptions {
     pub(crate) series_max: usize,
     /// By uuid: the version of a cluster's control state that answers must show at least.
     pub(crate) versions: HashMap<String, u64>,
+    /// The queriers that the request has passed, including this one.
+    pub(crate) path: Vec<String>,
+    /// How long a request that allows partial results waits for a cluster.
+    pub(crate) timeout: Duration,
 }
 
 /// A selector and the times that are read of it. Without matchers it stands for all series.

@@ -4,23 +4,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::{Completeness, QueryAdmission, QueryContext, ReadScope, ViewSource};
-use model::{LabelSet, TimeRange, TimestampMs};
+use model::labels::quote;
+use model::{LabelSet, TenantScope, TimeRange, TimestampMs};
 use storage::Queryable;
 
 use super::{ClusterSet, own};
-use crate::fan_out::{FanOut, FanOutOptions};
+use crate::fan_out::{FanOut, FanOutOptions, UnservedClusters};
 use crate::local::view::ClusterView;
 use crate::sources::{
     HeldCluster, KnownCluster, OriginRole, OwnSource, RemoteQuerier, RemoteReadSource, SeriesOrigin, Source,
     SourceOptions,
 };
-
-/// A caller has asked for a cluster that this querier does not serve.
-#[derive(Debug, thiserror::Error)]
-#[error("cluster {uuid} is not behind this querier any more")]
-pub(crate) struct UnknownCluster {
-    uuid: String,
-}
 
 /// The clusters of Norn that a query reads.
 pub(crate) struct ChosenClusters {
@@ -29,19 +23,32 @@ pub(crate) struct ChosenClusters {
     pub(crate) remotes: Vec<RemoteQuerier>,
     /// A requested name that no cluster has.
     pub(crate) unknown: Option<String>,
+    pub(crate) unserved: UnservedClusters,
     /// All known clusters, chosen or not.
     held: Arc<[HeldCluster]>,
-    series_max: usize,
+    options: Arc<SourceOptions>,
 }
 
 impl ChosenClusters {
-    /// Returns a view of these clusters, and of further sources after them.
-    pub(crate) fn fan_out(self, others: Vec<Arc<dyn Source>>) -> FanOut {
+    /// Returns a view of these clusters, for another querier.
+    pub(crate) fn fan_out(self) -> FanOut {
+        let (sources, options) = self.into_sources();
+        FanOut::new(sources, options)
+    }
+
+    fn into_sources(self) -> (Vec<Arc<dyn Source>>, FanOutOptions) {
         let own = self.own.map(|own| Arc::new(own) as Arc<dyn Source>);
         let remotes = self.remotes.into_iter().map(|remote| Arc::new(remote) as Arc<dyn Source>);
-        let options =
-            FanOutOptions { clusters: self.held, series_max: self.series_max, unknown: self.unknown };
-        FanOut::new(own.into_iter().chain(remotes).chain(others).collect(), options)
+        let options = FanOutOptions {
+            clusters: self.held,
+            series_max: self.options.series_max,
+            completeness: self.options.completeness,
+            unknown: self.unknown,
+            unserved: self.unserved,
+            warnings: Vec::new(),
+            shows_own_values: false,
+        };
+        (own.into_iter().chain(remotes).collect(), options)
     }
 
     /// Leaves the time before `since` to the stores of Thanos, for all series of a cluster whatever their labels.
@@ -55,7 +62,7 @@ impl ChosenClusters {
     }
 
     /// Divides each entry so that the origin and the time range of its series are known: a cluster that shares its external labels
-    /// is asked alone.
+    /// is asked alone. So is an absent one, which must neither fail nor delay a request about its neighbours.
     fn split_entries(&mut self) {
         let own = self.own.iter().filter_map(|own| own.known.as_ref());
         let mut counts: BTreeMap<&BTreeMap<String, String>, usize> = BTreeMap::new();
@@ -66,7 +73,7 @@ impl ChosenClusters {
         for remote in &self.remotes {
             let mut groups: BTreeMap<_, Vec<KnownCluster>> = BTreeMap::new();
             for known in &remote.clusters {
-                let alone = (counts[&known.external] > 1).then_some(&known.uuid);
+                let alone = (counts[&known.external] > 1 || known.absence().is_some()).then_some(&known.uuid);
                 groups.entry((alone, known.since_ms, known.until_ms)).or_default().push(known.clone());
             }
             split.extend(groups.into_values().map(|clusters| remote.with(clusters)));
@@ -103,6 +110,8 @@ impl ClusterSet {
             completeness,
             series_max: self.limits.series_max,
             versions: HashMap::new(),
+            path: vec![self.identity().0],
+            timeout: self.limits.timeout,
         }
     }
 
@@ -113,7 +122,7 @@ impl ClusterSet {
         mut is_chosen: impl FnMut(&str, &KnownCluster) -> bool,
     ) -> ChosenClusters {
         let options = Arc::new(options);
-        let (known, mut remotes) = self.parties();
+        let (known, mut remotes) = self.parties_for(&options);
         let is_own_chosen = known.as_ref().is_none_or(|known| is_chosen(&known.name, known));
         let mut all: Vec<_> =
             known.iter().map(|known| (known, self.thanos.own_since_ms, is_own_chosen)).collect();
@@ -128,7 +137,6 @@ impl ClusterSet {
         let held = held(all.into_iter());
         for remote in &mut remotes {
             remote.clusters.retain(|known| uuids.contains(&known.uuid));
-            remote.options = Arc::clone(&options);
         }
         let own = self.own.as_ref().filter(|_| is_own_chosen).map(|own| OwnSource {
             view: ClusterView {
@@ -141,7 +149,8 @@ impl ClusterSet {
                 .with_external_names(known.iter().flat_map(|known| known.external.keys().cloned()).collect()),
             known,
         });
-        let mut chosen = ChosenClusters { own, remotes, unknown: None, held, series_max: options.series_max };
+        let unserved = UnservedClusters { names: Vec::new(), completeness: options.completeness };
+        let mut chosen = ChosenClusters { own, remotes, unknown: None, unserved, held, options };
         chosen.split_entries();
         chosen
     }
@@ -165,18 +174,36 @@ impl ClusterSet {
         chosen
     }
 
-    /// Returns the clusters with these ids, or an error that names one that this querier does not serve.
+    /// Returns the clusters with these ids. `names` says by id what to call those that this querier does not serve.
     pub(crate) fn with_uuids(
         &self,
         uuids: &[String],
+        names: &HashMap<String, String>,
         options: SourceOptions,
-    ) -> Result<ChosenClusters, UnknownCluster> {
+    ) -> ChosenClusters {
         let mut missing: BTreeSet<&str> = uuids.iter().map(String::as_str).collect();
-        let chosen = self.choose(options, |_, known| missing.remove(known.uuid.as_str()));
-        match missing.first() {
-            Some(missing) => Err(UnknownCluster { uuid: (*missing).to_owned() }),
-            None => Ok(chosen),
+        let mut chosen = self.choose(options, |_, known| missing.remove(known.uuid.as_str()));
+        chosen.unserved.names =
+            missing.into_iter().map(|uuid| names.get(uuid).map_or(uuid, String::as_str).to_owned()).collect();
+        chosen
+    }
+
+    /// Returns a warning for each source of Thanos that a chosen entry reads for itself, and this querier does not.
+    fn warn_of_unread_stores(&self, chosen: &[String]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for entry in
+            self.entries().iter().filter(|entry| chosen.is_empty() || chosen.contains(&entry.config.name))
+        {
+            let sources = Arc::clone(&entry.status().borrow().thanos_sources);
+            warnings.extend(sources.iter().filter(|source| !self.thanos.has(source)).map(|source| {
+                format!(
+                    "cluster {}: it does not pass on its Thanos source {}: add a source of that name to norn.global.thanos here",
+                    quote(&entry.config.name),
+                    quote(source)
+                )
+            }));
         }
+        warnings
     }
 
     /// Returns a view of clusters of Norn together with the stores of Thanos and the servers of `remote_read`.
@@ -197,7 +224,11 @@ impl ClusterSet {
             let servers = self.remote_reads.servers(Arc::new(external), own::start_ms(&view.state));
             others.push(Arc::new(RemoteReadSource { servers, origin, admission }));
         }
-        Arc::new(chosen.fan_out(others))
+        let (mut sources, mut options) = chosen.into_sources();
+        sources.extend(others);
+        options.warnings = self.warn_of_unread_stores(&scope.clusters);
+        options.shows_own_values = matches!(scope.caller.readable(), TenantScope::All);
+        Arc::new(FanOut::new(sources, options))
     }
 }
 
@@ -215,7 +246,7 @@ impl ViewSource for ClusterSet {
         }
         let chosen = self.named(self.options(scope.completeness, context.admission()), &scope.clusters);
         if scope.is_own {
-            return Arc::new(chosen.fan_out(Vec::new()));
+            return Arc::new(chosen.fan_out());
         }
         self.with_other_systems(chosen, &scope, context.admission())
     }

@@ -9,9 +9,8 @@ use config::norn::{GlobalConfig, RemoteCluster, parse_clusters};
 use parking_lot::Mutex;
 use proto::tls::{Dialer, ServerFiles};
 use service::ServiceContext;
-use service::files::{FileFingerprint, expand, fingerprint};
+use service::files::{FollowedFiles, FollowedValue, expand};
 use tokio::sync::Notify;
-use tracing::{info, warn};
 
 use super::ClusterSet;
 use crate::{ClusterConfigError, QuerierError};
@@ -23,14 +22,15 @@ const INTERVAL: Duration = Duration::from_secs(2);
 pub struct ClusterList {
     clusters: Arc<ClusterSet>,
     context: ServiceContext,
-    /// Held while the clusters are replaced, so that a changed file cannot bring back an older configuration.
-    config: Mutex<GlobalConfig>,
+    /// Applies the configuration again when its files change. Locked while the clusters are replaced, so that a changed file cannot
+    /// bring back an older configuration.
+    files: Mutex<Option<FollowedValue<()>>>,
     became_global: Notify,
 }
 
 impl ClusterList {
     pub(crate) fn new(clusters: Arc<ClusterSet>, context: ServiceContext) -> Self {
-        Self { clusters, context, config: Mutex::default(), became_global: Notify::new() }
+        Self { clusters, context, files: Mutex::default(), became_global: Notify::new() }
     }
 
     /// Reads the entries, their files and their certificates as a querier does, and calls nobody.
@@ -61,11 +61,15 @@ impl ClusterList {
     /// # Errors
     /// A message that names the invalid entry or file. Then nothing changes.
     pub fn set(&self, config: &GlobalConfig) -> Result<(), QuerierError> {
-        let mut in_force = self.config.lock();
-        read_all(config)
-            .and_then(|all| self.clusters.set(&self.context, all))
-            .map_err(QuerierError::Clusters)?;
-        in_force.clone_from(config);
+        let clusters = Arc::clone(&self.clusters);
+        let context = self.context.clone();
+        let applied = config.clone();
+        let apply = move |files: &mut FollowedFiles| {
+            watch_files(&applied, files);
+            clusters.set(&context, read_all(&applied)?)
+        };
+        let mut files = self.files.lock();
+        *files = Some(FollowedValue::new("list of clusters", apply).map_err(QuerierError::Clusters)?);
         if config.listen_address.is_some() || !config.clusters.is_empty() || !config.cluster_files.is_empty()
         {
             self.became_global.notify_one();
@@ -88,22 +92,12 @@ impl ClusterList {
         shutdown.run_until_cancelled(Box::pin(scan)).await.unwrap_or(Ok(()))
     }
 
-    /// Reloads changed files until shutdown. An invalid file changes nothing.
+    /// Reloads changed files until shutdown. An invalid file changes nothing, and counts in `norn_files_rejected`.
     pub(crate) async fn follow_files(self: Arc<Self>) -> Result<(), Infallible> {
-        let mut known = fingerprint_files(&self.config.lock());
         let shutdown = self.context.shutdown();
         while shutdown.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
-            let config = self.config.lock();
-            let now = fingerprint_files(&config);
-            if now == known {
-                continue;
-            }
-            known = now;
-            match read_all(&config).and_then(|configs| self.clusters.set(&self.context, configs)) {
-                Ok(()) => info!("clusters reloaded"),
-                Err(error) => {
-                    warn!(error = error.to_string(), "invalid cluster file; keeping the previous clusters")
-                }
+            if let Some(files) = &*self.files.lock() {
+                files.look();
             }
         }
         Ok(())
@@ -119,6 +113,9 @@ pub(super) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, Clus
     for file in list_files(config)? {
         let text = config::read_text(&file)
             .map_err(|error| ClusterConfigError::UnreadableFile(file.clone(), error))?;
+        if text.trim().is_empty() {
+            return Err(ClusterConfigError::EmptyFile(file));
+        }
         let base_dir = file.parent().unwrap_or(Path::new("."));
         let entries = parse_clusters(&text, base_dir)
             .map_err(|error| ClusterConfigError::InvalidFile(file.clone(), error))?;
@@ -155,11 +152,20 @@ fn list_files(config: &GlobalConfig) -> Result<Vec<PathBuf>, ClusterConfigError>
     Ok(files)
 }
 
-/// Returns a fingerprint of each file.
-fn fingerprint_files(config: &GlobalConfig) -> Vec<(PathBuf, Option<FileFingerprint>)> {
-    list_files(config)
-        .unwrap_or_default()
-        .into_iter()
-        .map(|file| (file.clone(), fingerprint(&file)))
-        .collect()
+/// Records the files of `cluster_files`, and the folders in which further ones would appear.
+fn watch_files(config: &GlobalConfig, files: &mut FollowedFiles) {
+    let has_wildcard = |part: &&Path| part.to_string_lossy().contains(['*', '?', '[', '\\']);
+    for pattern in &config.cluster_files {
+        let fixed = pattern.ancestors().find(|part| !has_wildcard(part)).unwrap_or(pattern);
+        // It need not exist yet, and is empty for a relative pattern.
+        files.watch(&Path::new(".").join(fixed));
+        // Folders come before their files, so that a file which appears meanwhile counts as a change.
+        let parts: Vec<&Path> = pattern.ancestors().take_while(has_wildcard).collect();
+        for part in parts.into_iter().rev() {
+            // Reading the files reports a pattern that cannot be expanded.
+            for path in expand(part).unwrap_or_default() {
+                files.watch(&path);
+            }
+        }
+    }
 }

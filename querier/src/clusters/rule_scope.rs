@@ -117,8 +117,10 @@ impl ClusterSet {
         for remote in remotes {
             for known in remote.clusters.iter().filter(|known| known.uuid != own.uuid) {
                 let is_own_past = known.external == own.external && known.until_ms.is_some();
-                let labels = remote.has_labels().then(|| LabelSet::from_pairs(&known.external));
-                if is_own_past || is_named(remote.name(), labels.as_ref()) {
+                let has_labels = !known.is_assumed() || !known.external.is_empty();
+                let labels = has_labels.then(|| LabelSet::from_pairs(&known.external));
+                // An assumed cluster has the name of its entry, at whichever querier that is.
+                if is_own_past || is_named(&known.name, labels.as_ref()) {
                     names.push(known.uuid.clone());
                 }
             }

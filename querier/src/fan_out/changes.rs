@@ -23,7 +23,7 @@ impl FanOut {
         since: &DataMark,
         selects: &[SelectRequest],
     ) -> Option<SourceChanges> {
-        if self.options.unknown.is_some() {
+        if self.options.lacks_cluster() {
             return None;
         }
         let wanted = Selection::from_selects(selects);

@@ -25,8 +25,8 @@ pub(super) fn partitions(fan_out: &FanOut, selects: &[SelectRequest]) -> Option<
     let clusters = || needed.iter().flat_map(|member| member.clusters());
     let is_cut =
         |times: TimeRange| selects.iter().any(|select| select.range.intersect(&times) != select.range);
-    // A select reports the unknown name, merges replicas, and cuts samples at `since`.
-    if fan_out.options.unknown.is_some()
+    // A select reports an unknown cluster, merges replicas, and cuts samples at `since`.
+    if fan_out.options.lacks_cluster()
         || are_alike(clusters())
         || clusters().any(|(_, known)| is_cut(known.times()))
     {

@@ -6,7 +6,8 @@
 //!
 //! | the source's labels | the query | the response |
 //! |---|---|---|
-//! | announced or configured | asks for other clusters by their external labels | is complete |
+//! | announced | asks for other clusters by their external labels | is complete |
+//! | configured | spells out other clusters, and nothing else | is complete |
 //! | announced or configured | asks for another value, or for older times | warns |
 //! | unknown | names one other cluster | warns |
 //! | unknown | anything else | lacks the source: an error, or a partial result |
@@ -206,14 +207,20 @@ fn covers(checked: &[Selection], wanted: &[Selection]) -> bool {
     })
 }
 
-/// Returns whether a matcher refuses an external label of a cluster, and takes that of another.
+/// Returns whether a matcher refuses an external label of a cluster, and takes that of another. An assumed cluster may have series with
+/// any value, as those of its spokes, so for it the matcher must take nothing but the values of known clusters.
 fn asks_for_others(matchers: &[Matcher], known: &KnownCluster, all: &[HeldCluster]) -> bool {
+    let takes_others = |matcher: &Matcher| {
+        let values = || all.iter().filter_map(|other| other.external.get(&*matcher.name));
+        if !known.is_assumed() {
+            return values().any(|value| matcher.matches(value));
+        }
+        let spelt = matcher.literal_values().filter(|_| !matcher.is_negative());
+        spelt.is_some_and(|spelt| spelt.iter().all(|one| values().any(|value| value == one)))
+    };
     matchers.iter().any(|matcher| {
         known.external.get(&*matcher.name).is_some_and(|value| !matcher.matches(value))
-            && all
-                .iter()
-                .filter_map(|other| other.external.get(&*matcher.name))
-                .any(|value| matcher.matches(value))
+            && takes_others(matcher)
     })
 }
 
@@ -238,6 +245,7 @@ mod tests {
     use model::TimestampMs;
 
     use super::*;
+    use crate::sources::known::Presence;
 
     #[test]
     fn a_query_is_about_others_only_if_it_names_their_labels() {
@@ -251,22 +259,27 @@ mod tests {
         let all = [held("eu", None), held("us", None), held("moved", Some(TimestampMs(5)))];
         let announced = KnownCluster { external: external("us"), ..KnownCluster::default() };
         let silent = KnownCluster { name: "us".to_owned(), ..KnownCluster::default() };
-        for (selector, when_announced, when_silent) in [
-            (r#"cluster="eu""#, true, true),
-            (r#"cluster=~"eu""#, true, true),
-            (r#"cluster=~"eu|asia""#, true, false),
-            (r#"cluster!="us""#, true, false),
-            (r#"cluster="moved""#, true, false),
-            (r#"cluster="us""#, false, false),
-            (r#"cluster="pg-main""#, false, false),
-            (r#"cluster=~".+""#, false, false),
-            (r#"env="prod""#, false, false),
+        let assumed =
+            KnownCluster { presence: Presence::Assumed { reason: "gone".into() }, ..announced.clone() };
+        for (selector, when_announced, when_assumed, when_silent) in [
+            (r#"cluster="eu""#, true, true, true),
+            (r#"cluster=~"eu""#, true, true, true),
+            (r#"cluster=~"(eu|moved)""#, true, true, false),
+            (r#"cluster=~"eu|asia""#, true, false, false),
+            (r#"cluster=~"e.*""#, true, false, false),
+            (r#"cluster!="us""#, true, false, false),
+            (r#"cluster="moved""#, true, true, false),
+            (r#"cluster="us""#, false, false, false),
+            (r#"cluster="pg-main""#, false, false, false),
+            (r#"cluster=~".+""#, false, false, false),
+            (r#"env="prod""#, false, false, false),
         ] {
             let expr = promql::parse(&format!("up{{{selector}}}")).expect("a selector");
             let matchers: Vec<Matcher> = expr.selectors().flatten().cloned().collect();
             let found =
                 (asks_for_others(&matchers, &announced, &all), names_other_cluster(&matchers, &silent, &all));
             assert_eq!(found, (when_announced, when_silent), "{selector}");
+            assert_eq!(asks_for_others(&matchers, &assumed, &all), when_assumed, "{selector}");
         }
     }
 }

@@ -40,13 +40,13 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use self::heartbeats::with_heartbeats;
-use crate::clusters::{ChosenClusters, ClusterSet, UnknownCluster};
+use crate::clusters::{ChosenClusters, ClusterSet};
 use crate::fan_out::FanOut;
 use crate::local::queryable::PartSet;
 use crate::sources::asked::query_from_wire;
 use crate::sources::{ClusterMark, KnownCluster, SourceChanges, SourceOptions, mark_from_wire, mark_to_wire};
 use crate::status::alarms::FiringAlarms;
-use crate::status::pages::{label_alerts, label_targets, mark_own_groups};
+use crate::status::pages::{ListAlertmanagers, label_alerts, label_targets, mark_own_groups};
 use crate::status::rules::RulersPort;
 use crate::status::targets::ScrapersPort;
 
@@ -63,6 +63,9 @@ const INLINE_PACK_BYTES_MAX: usize = 32 << 10;
 /// Maximum number of frames of one result that are compressed at a time.
 const PACKS_IN_FLIGHT_MAX: usize = 4;
 
+/// The share of its caller's timeout for which a querier waits for other clusters. The rest is for answering without them.
+const TIMEOUT_SHARE: f64 = 0.8;
+
 /// The reader that usage names for all calls here.
 const READER: &str = "querier of another cluster";
 
@@ -73,6 +76,8 @@ pub(crate) struct ClustersService {
     pub(crate) queries: Arc<Queries>,
     pub(crate) rulers: RulersPort,
     pub(crate) alarms: Arc<FiringAlarms>,
+    /// Where a hub sends its alarms; `None` for a member of a cluster.
+    pub(crate) alertmanagers: Option<Arc<ListAlertmanagers>>,
     pub(crate) scrapers: ScrapersPort,
     pub(crate) shutdown: CancellationToken,
 }
@@ -119,25 +124,34 @@ async fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, St
 }
 
 impl ClustersService {
+    /// Returns the clusters of a request, unless the request has been here before.
     fn choose_clusters(
         &self,
         scope: &Scope,
         admission: QueryAdmission,
-    ) -> Result<ChosenClusters, UnknownCluster> {
-        let options = self.clusters.options(completeness(scope), admission);
+    ) -> Result<ChosenClusters, StorageError> {
+        let mut options = self.clusters.options(completeness(scope), admission);
+        if options.path.iter().any(|name| scope.path.contains(name)) {
+            return Err(StorageError::new(
+                ErrorKind::Unavailable,
+                "the request has returned to a querier that it has passed",
+            ));
+        }
+        options.path.extend_from_slice(&scope.path);
+        if scope.timeout_ms > 0 {
+            options.timeout =
+                options.timeout.min(Duration::from_millis(scope.timeout_ms).mul_f64(TIMEOUT_SHARE));
+        }
         let wanted = usize::try_from(scope.series_max).ok().filter(|wanted| *wanted > 0);
         let series_max = options.series_max.min(wanted.unwrap_or(usize::MAX));
-        self.clusters.with_uuids(
-            &scope.clusters,
-            SourceOptions { series_max, versions: scope.versions.clone(), ..options },
-        )
+        let options = SourceOptions { series_max, versions: scope.versions.clone(), ..options };
+        Ok(self.clusters.with_uuids(&scope.clusters, &scope.names, options))
     }
 
     #[allow(clippy::result_large_err, reason = "tonic's own error type")]
     fn view(&self, scope: Option<Scope>) -> Result<ChosenClusters, Status> {
         let scope = scope.ok_or_else(|| missing("its clusters"))?;
-        self.choose_clusters(&scope, QueryAdmission::EXEMPT)
-            .map_err(|error| status(ErrorKind::Unavailable, error.to_string()))
+        self.choose_clusters(&scope, QueryAdmission::EXEMPT).map_err(|error| refused(&error.into()))
     }
 
     /// Waits for the control state that the caller's change mark is from. A response from an older one would be cached as current.
@@ -237,31 +251,44 @@ impl ClustersService {
         admission: QueryAdmission,
         run: impl FnOnce(Arc<FanOut>) -> F,
     ) -> Result<T, ApiError> {
-        let chosen = self.choose_clusters(scope, admission).map_err(|error| {
-            StorageError::from_reason(ErrorKind::Unavailable, ErrorReason::from_cause(error))
-        })?;
-        Ok(run(Arc::new(chosen.fan_out(Vec::new()))).await?)
+        Ok(run(Arc::new(self.choose_clusters(scope, admission)?.fan_out())).await?)
     }
-}
 
-/// Returns the announcements of the clusters behind this querier; `None` while it does not know its own.
-fn announced(clusters: &ClusterSet) -> Option<Vec<Cluster>> {
-    let (name, _) = clusters.identity();
-    let (own, remotes) = clusters.parties();
-    if clusters.own.is_some() && own.is_none() {
-        return None;
+    /// Returns whether this querier is a hub whose alarms reach an Alertmanager, as far as it knows.
+    fn sends_alarms(&self) -> bool {
+        self.alertmanagers.as_ref().is_some_and(|list| !list().active.is_empty())
+            && !self.alarms.are_notifications_failing()
     }
-    let all = own.into_iter().chain(remotes.into_iter().flat_map(|remote| remote.clusters));
-    let passed_on = |mut known: KnownCluster| {
-        known.path.insert(0, name.clone());
-        Cluster::from(&known)
-    };
-    Some(all.map(passed_on).collect())
+
+    /// Describes the clusters behind this querier; `None` while it does not know its own.
+    fn announce(&self) -> Option<Announcement> {
+        let (name, _) = self.clusters.identity();
+        let (own, remotes) = self.clusters.parties();
+        if self.clusters.own.is_some() && own.is_none() {
+            return None;
+        }
+        let thanos_sources = self.clusters.unserved_thanos_sources(&remotes);
+        let all = own.into_iter().chain(remotes.into_iter().flat_map(|remote| remote.clusters));
+        let passed_on = |mut known: KnownCluster| {
+            known.path.insert(0, name.clone());
+            known.is_reported |= known.problem().is_some() && self.sends_alarms();
+            Cluster::from(&known)
+        };
+        Some(Announcement {
+            unchanged: false,
+            sends_heartbeats: true,
+            is_complete: true,
+            release: cluster::MemberRelease::own().release,
+            clusters: all.map(passed_on).collect(),
+            querier: name,
+            thanos_sources,
+        })
+    }
 }
 
 /// The state last sent to a watcher.
 struct AnnouncedState {
-    clusters: Option<Vec<Cluster>>,
+    announcement: Option<Announcement>,
     at: Instant,
 }
 
@@ -313,33 +340,23 @@ impl ClustersApi for ClustersService {
     type EvaluateStream = ResponseStream<EvaluatePart>;
 
     async fn watch(&self, _: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        let all = Arc::clone(&self.clusters);
-        let shutdown = self.shutdown.clone();
-        let reported = AnnouncedState { clusters: None, at: Instant::now() };
-        let next = async |(all, shutdown, mut reported): (
-            Arc<ClusterSet>,
-            CancellationToken,
-            AnnouncedState,
-        )| loop {
-            let clusters = announced(&all)?;
-            let unchanged = reported.clusters.as_ref() == Some(&clusters);
-            if !unchanged || reported.at.elapsed() >= LIFE_INTERVAL {
-                let announcement = Announcement {
-                    unchanged,
-                    sends_heartbeats: true,
-                    is_complete: true,
-                    release: cluster::MemberRelease::own().release,
-                    querier: all.identity().0,
-                    clusters: if unchanged { Vec::new() } else { clusters.clone() },
-                };
-                reported = AnnouncedState { clusters: Some(clusters), at: Instant::now() };
-                return Some((Ok(announcement), (all, shutdown, reported)));
+        let sent = AnnouncedState { announcement: None, at: Instant::now() };
+        let next = async |(service, sent): (Self, AnnouncedState)| loop {
+            let current = service.announce()?;
+            let unchanged = sent.announcement.as_ref() == Some(&current);
+            if !unchanged || sent.at.elapsed() >= LIFE_INTERVAL {
+                let mut message = Announcement { unchanged, ..current.clone() };
+                if unchanged {
+                    message.clusters.clear();
+                }
+                let sent = AnnouncedState { announcement: Some(current), at: Instant::now() };
+                return Some((Ok(message), (service, sent)));
             }
             let pause = tokio::time::sleep(LOOK_INTERVAL);
             // A watcher must not keep the process from stopping.
-            shutdown.run_until_cancelled(pause).await?;
+            service.shutdown.run_until_cancelled(pause).await?;
         };
-        Ok(Response::new(Box::pin(stream::unfold((all, shutdown, reported), next))))
+        Ok(Response::new(Box::pin(stream::unfold((self.clone(), sent), next))))
     }
 
     async fn select(
@@ -457,8 +474,10 @@ impl ClustersApi for ClustersService {
             (groups, warnings) = self.rulers.reported(alerts).await;
             self.alarms.add_to(&mut groups);
             label_alerts(&mut groups, &own.view.external);
-            mark_own_groups(&mut groups, &self.clusters);
+        } else if self.clusters.own.is_none() {
+            self.alarms.add_to(&mut groups);
         }
+        mark_own_groups(&mut groups, &self.clusters);
         let (others, missing) = view.rules(alerts).await.map_err(|error| refused(&error.into()))?;
         groups.extend(others);
         warnings.extend(missing);

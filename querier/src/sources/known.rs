@@ -1,4 +1,4 @@
-//! What a querier knows about each cluster without asking it, and the route to each. Pure.
+//! What a querier knows about each cluster without asking it. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,9 +7,9 @@ use api::ReadCluster;
 use model::labels::{METRIC_NAME, quote};
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use proto::clusters as wire;
+use proto::clusters::cluster::Presence as WirePresence;
 use storage::SelectRequest;
 
-use super::watch::{EntryHealth, WatchedStatus};
 use super::{Prospect, Selection};
 
 /// The maximum number of values announced per external label that series also carry themselves. Beyond it, no list is announced.
@@ -38,7 +38,25 @@ pub(crate) struct KnownCluster {
     pub(crate) reports_changes: bool,
     /// Why the announcing querier cannot read all of it.
     pub(crate) outage: Option<String>,
+    pub(crate) presence: Presence,
+    /// Whether a querier of its path tells an Alertmanager of its absence or outage.
+    pub(crate) is_reported: bool,
 }
+
+/// Whether a cluster answers, as the queriers on the way to it have found.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Presence {
+    #[default]
+    Live,
+    /// It has answered before, and its description is from then.
+    Away { reason: Arc<str> },
+    /// It stands for an entry that has never answered. Its id is made up, and its labels are the configured ones, if any. Spokes and
+    /// further clusters may be behind it, so nothing is known of its own values.
+    Assumed { reason: Arc<str> },
+}
+
+/// The reason of an entry that has neither answered nor failed.
+pub(super) const NOT_ANSWERED: &str = "it has not answered yet";
 
 /// All metrics whose series carry one of some own values of an external label.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,16 +68,45 @@ pub(crate) struct OwnMetrics {
 
 impl KnownCluster {
     /// Returns what stands for the clusters of an entry that has announced nothing yet. `configured` are its labels, if any.
-    fn unannounced(uuid: String, entry: &str, configured: &BTreeMap<String, String>) -> Self {
+    pub(super) fn assume(
+        uuid: String,
+        entry: &str,
+        configured: &BTreeMap<String, String>,
+        reason: Arc<str>,
+    ) -> Self {
         Self {
             uuid,
             name: entry.to_owned(),
             // Only clusters that are ready have labels that count for `since` and `mirror_of`.
             ready: !configured.is_empty(),
             external: configured.clone(),
+            // Only a guess. Without it, readers before 0.8.0 would need this cluster for every query, and Thanos for none.
             own_values: configured.keys().map(|name| (name.clone(), Some(BTreeSet::new()))).collect(),
+            presence: Presence::Assumed { reason },
             ..Self::default()
         }
+    }
+
+    pub(crate) fn is_assumed(&self) -> bool {
+        matches!(self.presence, Presence::Assumed { .. })
+    }
+
+    /// Returns why the cluster does not answer; `None` if it is live.
+    pub(crate) fn absence(&self) -> Option<&str> {
+        match &self.presence {
+            Presence::Live => None,
+            Presence::Away { reason } | Presence::Assumed { reason } => Some(reason),
+        }
+    }
+
+    /// Returns why the cluster cannot be read in full; `None` if it can.
+    pub(crate) fn problem(&self) -> Option<&str> {
+        self.absence().or(self.outage.as_deref())
+    }
+
+    /// Returns what messages call the cluster when it is behind another querier.
+    pub(crate) fn title(&self) -> &str {
+        self.external.get("cluster").unwrap_or(&self.name)
     }
 
     /// Returns whether the cluster has series for a selector.
@@ -94,6 +141,17 @@ impl KnownCluster {
             .iter()
             .all(|matcher| self.external.get(&*matcher.name).is_none_or(|value| matcher.matches(value)));
         self.external.get(name).filter(|_| is_match && self.may_have(&wanted.matchers, wanted.range))
+    }
+
+    /// Returns the values that series themselves carry under an external label's name, as far as a selector may take those series.
+    pub(crate) fn selected_own_values(&self, name: &str, wanted: &Selection) -> Vec<String> {
+        let Selection { matchers, range } = wanted;
+        let is_selected = |value: &&String| {
+            self.may_have(matchers, *range)
+                && self.may_carry(name, value, matchers)
+                && matchers.iter().all(|matcher| *matcher.name != *name || matcher.matches(value))
+        };
+        self.own_values.get(name).into_iter().flatten().flatten().filter(is_selected).cloned().collect()
     }
 
     /// Returns the time range in which its samples are used.
@@ -166,6 +224,11 @@ impl From<&KnownCluster> for wire::Cluster {
             values: own.values.iter().cloned().collect(),
             metrics: own.metrics.iter().cloned().collect(),
         };
+        let presence = match known.presence {
+            Presence::Live => WirePresence::Live,
+            Presence::Away { .. } => WirePresence::Away,
+            Presence::Assumed { .. } => WirePresence::Assumed,
+        };
         Self {
             uuid: known.uuid.clone(),
             name: known.name.clone(),
@@ -179,6 +242,9 @@ impl From<&KnownCluster> for wire::Cluster {
             until_ms: known.until_ms.map(|time| time.0),
             reports_changes: known.reports_changes,
             outage: known.outage.clone().unwrap_or_default(),
+            presence: presence.into(),
+            absence: known.absence().unwrap_or_default().to_owned(),
+            is_reported: known.is_reported,
         }
     }
 }
@@ -191,7 +257,19 @@ impl From<wire::Cluster> for KnownCluster {
             values: own.values.into_iter().collect(),
             metrics: own.metrics.into_iter().collect(),
         };
+        let reason = wire.absence.as_str().into();
+        let presence = match wire.presence() {
+            // Before 0.8.0, only the form of its id shows that a cluster is assumed.
+            WirePresence::Live if wire.uuid.contains('/') && wire.path.last() != Some(&wire.uuid) => {
+                Presence::Assumed { reason: NOT_ANSWERED.into() }
+            }
+            WirePresence::Live => Presence::Live,
+            WirePresence::Away => Presence::Away { reason },
+            WirePresence::Assumed => Presence::Assumed { reason },
+        };
         Self {
+            presence,
+            is_reported: wire.is_reported,
             uuid: wire.uuid,
             name: wire.name,
             ready: wire.ready,
@@ -206,40 +284,6 @@ impl From<wire::Cluster> for KnownCluster {
             outage: Some(wire.outage).filter(|outage| !outage.is_empty()),
         }
     }
-}
-
-/// Chooses the entry through which each cluster is read; returns the clusters of each entry. `name` is this querier's name in
-/// paths, `own` its local cluster.
-///
-/// Prefers an entry that answers, then one without an outage, then the shorter path, then the first entry. An entry that has never announced anything is
-/// assumed to have one cluster, with the configured labels or with any data, so that it is queried, and reported if it fails.
-pub(crate) fn ways(
-    name: &str,
-    own: Option<&str>,
-    entries: &[(&str, WatchedStatus)],
-) -> Vec<Vec<KnownCluster>> {
-    let mut found = Vec::new();
-    let mut ways = vec![Vec::new(); entries.len()];
-    for (entry, (entry_name, status)) in entries.iter().enumerate() {
-        let Some(clusters) = &status.clusters else {
-            let uuid = format!("{name}/{entry_name}");
-            ways[entry].push(KnownCluster::unannounced(uuid, entry_name, &status.configured_labels));
-            continue;
-        };
-        let is_unreachable = matches!(status.health, EntryHealth::Away { .. });
-        let clusters = clusters.iter().filter(|known| !known.path.iter().any(|passed| passed == name));
-        found.extend(
-            clusters.map(|known| ((is_unreachable, known.outage.is_some(), known.path.len(), entry), known)),
-        );
-    }
-    found.sort_by_key(|(order, _)| *order);
-    let mut taken: BTreeSet<&str> = own.into_iter().collect();
-    for ((.., entry), known) in found {
-        if taken.insert(&known.uuid) {
-            ways[entry].push(known.clone());
-        }
-    }
-    ways
 }
 
 /// The external labels of a cluster that Norn holds, and what other systems may add to it.
@@ -302,14 +346,11 @@ mod tests {
             known.prospect(&Selection { matchers: matchers.clone(), range: TimeRange::ALL })
         };
         assert_eq!(prospect(&eu), Prospect::Unlikely);
-        assert_eq!(
-            prospect(&KnownCluster::unannounced(String::new(), "eu", &eu.external)),
-            Prospect::Unlikely
-        );
-        assert_eq!(
-            prospect(&KnownCluster::unannounced(String::new(), "eu", &BTreeMap::new())),
-            Prospect::Unknown
-        );
+        let assumed = |labels: &BTreeMap<String, String>| {
+            KnownCluster::assume(String::new(), "eu", labels, NOT_ANSWERED.into())
+        };
+        assert_eq!(prospect(&assumed(&eu.external)), Prospect::Unlikely);
+        assert_eq!(prospect(&assumed(&BTreeMap::new())), Prospect::Unknown);
     }
 
     fn alerts_about_us() -> Arc<[OwnMetrics]> {
@@ -371,31 +412,20 @@ mod tests {
         sent.reports_changes = true;
         sent.outage = Some("no leader".to_owned());
         (sent.since_ms, sent.until_ms) = (Some(TimestampMs(3)), Some(TimestampMs(4)));
-        assert_eq!(KnownCluster::from(wire::Cluster::from(&sent)), sent);
+        sent.is_reported = true;
+        let reason = || Arc::from("gone");
+        for presence in
+            [Presence::Live, Presence::Away { reason: reason() }, Presence::Assumed { reason: reason() }]
+        {
+            sent.presence = presence;
+            assert_eq!(KnownCluster::from(wire::Cluster::from(&sent)), sent);
+        }
     }
 
     #[test]
-    fn each_cluster_is_read_by_one_way() {
-        let entry = |away: bool, clusters: Vec<KnownCluster>| {
-            let health = if away { EntryHealth::Away { reason: "gone".into() } } else { EntryHealth::Live };
-            ("e", WatchedStatus { health, clusters: Some(Arc::new(clusters)), ..WatchedStatus::default() })
-        };
-        let check = |entries: &[(&str, WatchedStatus)], expected: &[&[&str]]| {
-            let ways = ways("me", Some("own"), entries);
-            let uuids: Vec<Vec<&str>> =
-                ways.iter().map(|way| way.iter().map(|known| known.uuid.as_str()).collect()).collect();
-            assert_eq!(uuids, expected);
-        };
-        // A diamond: the shorter path wins, then the first entry; the local cluster is never read through an entry.
-        let far = || vec![known("1", &["t", "x"]), known("2", &["t", "y"]), known("own", &["t", "z"])];
-        check(&[entry(false, far()), entry(false, vec![known("1", &["x"])])], &[&["2"], &["1"]]);
-        check(&[entry(false, far()), entry(true, vec![known("1", &["x"])])], &[&["1", "2"], &[]]);
-        check(
-            &[entry(false, vec![known("1", &["x"])]), entry(false, vec![known("1", &["x"])])],
-            &[&["1"], &[]],
-        );
-        check(&[("new", WatchedStatus::default())], &[&["me/new"]]);
-        // A loop: a cluster whose path includes this querier is dropped.
-        check(&[entry(false, vec![known("1", &["t", "me"]), known("2", &["t"])])], &[&["2"]]);
+    fn what_an_earlier_hub_assumes_is_known_by_its_id() {
+        for (sent, expected) in [(known("hub/eu", &["hub"]), true), (known("a/b", &["hub", "a/b"]), false)] {
+            assert_eq!(KnownCluster::from(wire::Cluster::from(&sent)).is_assumed(), expected, "{sent:?}");
+        }
     }
 }

@@ -22,9 +22,9 @@ pub(crate) struct MixedAddresses {
 }
 
 impl AnnouncedAt<'_> {
-    /// Returns the clusters whose identity is known. A querier makes one up, with a `/`, for an entry that has not answered.
+    /// Returns the clusters whose identity is known.
     fn identified(&self) -> impl Iterator<Item = &KnownCluster> {
-        self.clusters.iter().filter(|known| known.ready && !known.uuid.contains('/'))
+        self.clusters.iter().filter(|known| known.ready && !known.is_assumed())
     }
 
     fn has(&self, cluster: &KnownCluster) -> bool {
@@ -32,7 +32,7 @@ impl AnnouncedAt<'_> {
     }
 
     /// Returns a cluster of this querier that would vanish if `other` were read instead.
-    fn missing_at(&self, other: &Self) -> Option<&KnownCluster> {
+    pub(super) fn missing_at(&self, other: &Self) -> Option<&KnownCluster> {
         other.identified().next()?;
         // Queriers over the same clusters reload their lists at different times, so only an own cluster must be at both.
         let shares_any = self.identified().any(|known| other.has(known));
@@ -59,7 +59,7 @@ pub(super) fn compare(
     let message = format!(
         "its addresses lead to different clusters, and only one is read: {} is at {}, but not on a connection to {}: give each \
          cluster an entry of its own",
-        quote(missing.external.get("cluster").unwrap_or(&missing.name)),
+        quote(missing.title()),
         one.address,
         other.address
     );
@@ -72,10 +72,16 @@ pub(super) fn compare(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sources::known::Presence;
 
-    /// A name that begins with `>` is that of a cluster which the querier only passes on.
+    /// A name that begins with `>` is that of a cluster which the querier only passes on. One with a `/` is assumed.
     fn announced<'a>(address: &'a str, names: &[&str]) -> AnnouncedAt<'a> {
         let cluster = |name: &&str| KnownCluster {
+            presence: if name.contains('/') {
+                Presence::Assumed { reason: "gone".into() }
+            } else {
+                Presence::Live
+            },
             uuid: name.trim_start_matches('>').to_owned(),
             ready: true,
             path: vec![String::new(); 1 + usize::from(name.starts_with('>'))],

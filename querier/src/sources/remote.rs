@@ -7,7 +7,6 @@ use std::collections::HashMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use api::{Completeness, OtherCluster, ReadCluster, RemoteSource};
 use cluster::RELEASE;
@@ -58,12 +57,11 @@ pub(crate) struct RemoteQuerier {
     /// The clusters that are read through this entry.
     pub(crate) clusters: Vec<KnownCluster>,
     pub(crate) options: Arc<SourceOptions>,
-    timeout: Duration,
     /// By uuid: the versions that the query's change marks are from. Another querier of the cluster may not have them yet.
     marked_versions: Mutex<HashMap<String, u64>>,
     /// Bytes of samples received for the query.
     received: AtomicU64,
-    /// Why the entry failed to evaluate the query. Once this is set, it is not asked for samples either.
+    /// Why the entry was given up, or failed to evaluate the query. Once this is set, the query asks it nothing more.
     failed: OnceLock<(ErrorKind, String)>,
     /// Whether the entry declined to evaluate the query.
     has_declined: AtomicBool,
@@ -115,7 +113,6 @@ impl RemoteQuerier {
         status: EntryStatus,
         clusters: Vec<KnownCluster>,
         options: Arc<SourceOptions>,
-        timeout: Duration,
     ) -> Self {
         let received = AtomicU64::default();
         let failed = OnceLock::new();
@@ -124,7 +121,6 @@ impl RemoteQuerier {
             status,
             clusters,
             options,
-            timeout,
             marked_versions: Mutex::default(),
             received,
             failed,
@@ -137,7 +133,7 @@ impl RemoteQuerier {
     pub(crate) fn with(&self, clusters: Vec<KnownCluster>) -> Self {
         let entry = Arc::clone(&self.entry);
         let status = self.status.clone();
-        Self::new(entry, status, clusters, Arc::clone(&self.options), self.timeout)
+        Self::new(entry, status, clusters, Arc::clone(&self.options))
     }
 
     /// Returns the time from which the entry's samples are used, if Thanos stores have older ones.
@@ -163,41 +159,40 @@ impl RemoteQuerier {
         &self.entry.config.name
     }
 
-    /// Returns whether the entry's labels are announced or configured.
-    pub(crate) fn has_labels(&self) -> bool {
-        self.status.clusters.is_some() || !self.status.configured_labels.is_empty()
+    /// Returns the names of the Thanos sources that are read at or behind the entry, and not passed on.
+    pub(crate) fn thanos_sources(&self) -> &[String] {
+        &self.status.thanos_sources
+    }
+
+    /// Returns why the entry does not answer, or its own cluster cannot be read in full; `None` if all is well.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let mixed = || Some(Arc::clone(&self.status.mixed.as_ref()?.message));
+        match self.status.health.absence().or_else(mixed) {
+            Some(reason) => Some(reason.to_string()),
+            None => self.status.own_cluster()?.outage.clone(),
+        }
+    }
+
+    /// Returns each cluster that the entry's querier cannot read in full, and that has no better route, with the reason. Returns none
+    /// while the entry itself is away.
+    pub(crate) fn problems_behind(&self) -> impl Iterator<Item = (&KnownCluster, String)> {
+        let is_live = matches!(self.status.health, EntryHealth::Live);
+        let behind = self.clusters.iter().filter(move |known| is_live && !known.is_announced_by_member());
+        behind.filter_map(|known| {
+            Some((known, format!("cluster {}: {}", quote(known.title()), known.problem()?)))
+        })
     }
 
     /// Returns the entry's status, for display.
-    pub(crate) fn displayed(&self) -> OtherCluster {
+    pub(crate) fn displayed(&self, error: String) -> OtherCluster {
         OtherCluster {
             name: self.name().to_owned(),
-            error: match &self.status.health {
-                EntryHealth::Away { reason } => reason.to_string(),
-                EntryHealth::Unknown => "it has not answered yet".to_owned(),
-                EntryHealth::Live => self
-                    .status
-                    .mixed
-                    .as_ref()
-                    .map(|mixed| mixed.message.to_string())
-                    .unwrap_or_else(|| self.describe_outages()),
-            },
+            error,
             clusters: self.clusters.iter().map(ReadCluster::from).collect(),
             release: self.status.release.clone(),
             silent_for: self.status.heard_at.map(|heard_at| heard_at.elapsed()),
             round_trip: self.status.round_trip,
         }
-    }
-
-    /// Returns the outages of the entry's own cluster, and of those behind it that have no better way; empty without any.
-    fn describe_outages(&self) -> String {
-        let behind =
-            self.clusters.iter().filter(|known| !known.is_announced_by_member()).filter_map(|known| {
-                let name = known.external.get("cluster").unwrap_or(&known.name);
-                Some(format!("cluster {}: {}", quote(name), known.outage.as_ref()?))
-            });
-        let own = self.status.own_cluster().and_then(|known| known.outage.clone());
-        own.into_iter().chain(behind).collect::<Vec<_>>().join("; ")
     }
 
     /// Reports the entry's part in a query with these selects.
@@ -247,6 +242,13 @@ impl RemoteQuerier {
             versions: clusters.iter().filter_map(version).collect(),
             wants_heartbeats: true,
             query: None,
+            path: self.options.path.clone(),
+            timeout_ms: if self.options.completeness == Completeness::Partial {
+                self.options.timeout.as_millis() as u64
+            } else {
+                0
+            },
+            names: clusters.iter().map(|known| (known.uuid.clone(), known.title().to_owned())).collect(),
         }
     }
 
@@ -314,8 +316,13 @@ impl RemoteQuerier {
         if self.options.completeness != Completeness::Partial {
             return response.await;
         }
-        let late = |_| self.error(ErrorKind::Timeout, &format!("no answer within {:?}", self.timeout));
-        tokio::time::timeout(self.timeout, response).await.map_err(late)?
+        let timeout = self.options.timeout;
+        tokio::time::timeout(timeout, response).await.unwrap_or_else(|_| {
+            let error = self.error(ErrorKind::Timeout, &format!("no answer within {timeout:?}"));
+            // The query's next request must not wait as long again. The first error is kept.
+            let _ = self.failed.set((error.kind, error.message.clone()));
+            Err(error)
+        })
     }
 
     /// Asks what has changed; `None` if the entry is missing. It waits as long as a read would.

@@ -66,20 +66,30 @@ pub(crate) fn are_alike<'a>(clusters: impl Iterator<Item = (&'a str, &'a KnownCl
     clusters.filter(|(_, known)| known.ready).any(|(_, known)| !seen.insert(&known.external))
 }
 
-/// Returns warnings that name the clusters whose series are merged as replicas. Each cluster comes with the name of its entry.
-pub(crate) fn alike_warnings<'a>(clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>) -> Vec<String> {
+/// Returns the entries of each group of clusters that have the same labels at the same times. Each cluster comes with the name of
+/// its entry.
+pub(crate) fn group_alike<'a>(
+    clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>,
+) -> Vec<Vec<&'a str>> {
     let mut replicas: BTreeMap<_, Vec<&str>> = BTreeMap::new();
     for (entry, known) in clusters.filter(|(_, known)| known.ready) {
         replicas.entry((&known.external, known.since_ms)).or_default().push(entry);
     }
-    let warning = |entries: Vec<&str>| {
-        let names = entries.into_iter().map(quote).collect::<Vec<_>>().join(" and ");
-        format!(
-            "clusters {names} have the same external labels, so their series are merged as replicas: give each cluster a label \
-             of its own in global.external_labels, or set mirror_of or since for one of them"
-        )
-    };
-    replicas.into_values().filter(|entries| entries.len() > 1).map(warning).collect()
+    replicas.into_values().filter(|entries| entries.len() > 1).collect()
+}
+
+/// Returns what is wrong with a group of [`group_alike`], and what helps.
+pub(crate) fn describe_alike(entries: &[&str]) -> String {
+    let names = entries.iter().map(|entry| quote(entry)).collect::<Vec<_>>().join(" and ");
+    format!(
+        "clusters {names} have the same external labels, so their series are merged as replicas: give each cluster a label \
+         of its own in global.external_labels, or set mirror_of or since for one of them"
+    )
+}
+
+/// Returns warnings that name the clusters whose series are merged as replicas. Each cluster comes with the name of its entry.
+pub(crate) fn alike_warnings<'a>(clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>) -> Vec<String> {
+    group_alike(clusters).iter().map(|entries| describe_alike(entries)).collect()
 }
 
 #[cfg(test)]

@@ -73,6 +73,10 @@ impl ThanosStores {
         self.sources.iter().any(|source| source.config.name == name)
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.sources.iter().map(|source| &source.config.name)
+    }
+
     /// Returns the name of each source with the external labels of its stores; `None` for a store that has not answered yet.
     pub(crate) fn labels(&self) -> Vec<(&str, Option<LabelSet>)> {
         let mut found = Vec::new();

@@ -2,9 +2,9 @@
 //!
 //! One querier at a time is watched and queried; when it stops responding, the next takes over. The entry is unreachable once
 //! no querier has answered in a round. Its last announcement is kept. Now and then all addresses are surveyed, to see whether they
-//! lead to the same clusters.
+//! lead to the same clusters. The watch begins again when the addresses no longer lead to the querier or cluster that it follows.
 //!
-//! A querier that announces an outage of its own cluster may only be cut off from it. It is left as soon as another announces none.
+//! A querier that cannot read a cluster may only be cut off from it. It is left for another that can read more.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -12,14 +12,14 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::norn::{ClusterAddress, RemoteCluster};
+use config::norn::RemoteCluster;
 use futures::future::join_all;
 use proto::clusters::clusters_client::ClustersClient;
 use proto::clusters::{Announcement, Cluster, LabelsRequest, Scope, WatchRequest};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::foreign::Pings;
 use service::ServiceContext;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 use tonic::Streaming;
@@ -27,8 +27,9 @@ use tracing::{info, warn};
 
 use super::callers::CalledEntry;
 use super::connections::EntryConnections;
-use super::known::KnownCluster;
+use super::known::{KnownCluster, NOT_ANSWERED};
 use super::mixed_addresses::{self, AnnouncedAt, MixedAddresses};
+use super::names::{EntryNames, LookupError};
 use crate::ClusterConfigError;
 use crate::metrics::EntryMetrics;
 
@@ -48,12 +49,12 @@ const FIRST_WORD_MAX: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(500);
 /// The pause between two searches for a querier that can read its whole cluster.
 const SEARCH_PAUSE: Duration = Duration::from_secs(5);
+/// What is added to that pause while only other clusters are missing: in a mesh, all entries search when one member is lost.
+const FURTHER_SEARCH_PAUSE: Duration = Duration::from_secs(25);
 /// How often the round trip is measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// A round trip that takes longer is not measured, so that silence is noticed in time.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
-/// The timeout for resolving a name.
-const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether an entry answers.
 #[derive(Clone, Debug, Default)]
@@ -65,6 +66,17 @@ pub(crate) enum EntryHealth {
     Away {
         reason: Arc<str>,
     },
+}
+
+impl EntryHealth {
+    /// Returns why the entry does not answer; `None` if it does.
+    pub(super) fn absence(&self) -> Option<Arc<str>> {
+        match self {
+            Self::Unknown => Some(NOT_ANSWERED.into()),
+            Self::Live => None,
+            Self::Away { reason } => Some(Arc::clone(reason)),
+        }
+    }
 }
 
 /// The last known status of an entry.
@@ -81,6 +93,8 @@ pub(crate) struct WatchedStatus {
     pub(crate) release: String,
     /// Whether that querier sends heartbeats while it works on a read.
     pub(crate) sends_heartbeats: bool,
+    /// The sources of Thanos that hubs read at or behind it, and do not pass on.
+    pub(crate) thanos_sources: Arc<[String]>,
     /// When its last message arrived.
     pub(crate) heard_at: Option<Instant>,
     /// The round-trip time of an empty request.
@@ -94,6 +108,10 @@ impl WatchedStatus {
     /// Returns the cluster of the entry's queriers, if they have announced one.
     pub(super) fn own_cluster(&self) -> Option<&KnownCluster> {
         self.clusters.as_ref()?.iter().find(|known| known.is_announced_by_member())
+    }
+
+    fn announced(&self) -> &[KnownCluster] {
+        self.clusters.as_deref().map_or(&[], Vec::as_slice)
     }
 
     /// Refuses what a querier before 0.7.0 announces while it does not know its cluster: nothing, or only the clusters that it reads.
@@ -119,6 +137,12 @@ struct BegunWatch {
     stream: Streaming<Announcement>,
 }
 
+impl BegunWatch {
+    fn clusters(&self) -> Vec<KnownCluster> {
+        self.first.clusters.iter().cloned().map(KnownCluster::from).collect()
+    }
+}
+
 /// An entry that is followed until this value is dropped.
 pub(crate) struct FollowedEntry {
     pub(crate) config: RemoteCluster,
@@ -132,6 +156,9 @@ struct EntryFollower {
     config: RemoteCluster,
     connections: Arc<EntryConnections>,
     status: watch::Sender<WatchedStatus>,
+    names: EntryNames,
+    /// Notified when the addresses no longer lead to what is watched.
+    moved: Notify,
 }
 
 impl FollowedEntry {
@@ -156,8 +183,13 @@ impl FollowedEntry {
         let configured_labels = Arc::new(config.external_labels.clone());
         let (sender, status) =
             watch::channel(WatchedStatus { configured_labels, ..WatchedStatus::default() });
-        let follower =
-            EntryFollower { config: config.clone(), connections: Arc::clone(&connections), status: sender };
+        let follower = EntryFollower {
+            config: config.clone(),
+            connections: Arc::clone(&connections),
+            status: sender,
+            names: EntryNames::new(&config.addresses),
+            moved: Notify::new(),
+        };
         let ended = over.clone();
         context.spawn(format!("cluster {}", config.name), async move {
             let follow = async { tokio::join!(follower.run(), follower.survey_regularly()) };
@@ -211,8 +243,10 @@ enum WatchError {
     Stopped,
     #[error("it does not know its cluster yet")]
     Incomplete,
-    #[error("it cannot read all shards of its cluster")]
-    Outage,
+    #[error("it can read no more than the watched querier")]
+    NoBetter,
+    #[error("the entry's addresses lead elsewhere now")]
+    Moved,
     #[error("{}", .0.message())]
     Status(tonic::Status),
 }
@@ -220,6 +254,12 @@ enum WatchError {
 /// Returns the cluster to which the announcing querier belongs.
 fn find_own_cluster(announcement: &Announcement) -> Option<&Cluster> {
     announcement.clusters.iter().find(|cluster| cluster.path.first() == Some(&cluster.uuid))
+}
+
+/// Returns how much a querier can read in full, for comparison: first whether its own cluster, then how many clusters.
+fn rank_readable(clusters: &[KnownCluster]) -> (bool, usize) {
+    let readable = || clusters.iter().filter(|known| known.problem().is_none());
+    (readable().any(KnownCluster::is_announced_by_member), readable().count())
 }
 
 /// Tells a hub before 0.7.0 from a querier of that time that does not know its cluster yet; both announce only other clusters.
@@ -284,45 +324,51 @@ impl EntryFollower {
         Ok(BegunWatch { client, first, stream })
     }
 
-    /// Follows a watch, and those that replace it, until a querier stops responding.
+    /// Follows a watch, and those that replace it, until a querier stops responding or the entry has moved.
     async fn follow_watch(&self, mut address: String, mut watch: BegunWatch) {
         let error = loop {
             (address, watch) = tokio::select! {
                 // The first announcement is recorded before the search looks at it.
                 biased;
                 error = self.listen(&address, watch) => break error,
+                () = self.moved.notified() => break WatchError::Moved,
                 replacement = self.find_replacement() => replacement,
             };
-            info!(cluster = self.config.name, address, "switched to a remote querier that reads all shards");
+            info!(cluster = self.config.name, address, "switched to a remote querier that can read more");
         };
         info!(
             cluster = self.config.name,
             address,
             error = error.to_string(),
-            "remote querier stopped responding"
+            "stopped watching a remote querier"
         );
         self.connections.disconnect(&address);
     }
 
-    /// Waits until the watched querier announces an outage of its cluster, and another querier does not.
+    /// Waits until the watched querier cannot read a cluster in full, and another querier can read more.
     async fn find_replacement(&self) -> (String, BegunWatch) {
         let has_outage =
             |status: &WatchedStatus| status.own_cluster().is_some_and(|known| known.outage.is_some());
+        let has_problem =
+            |status: &WatchedStatus| status.announced().iter().any(|known| known.problem().is_some());
+        let mut statuses = self.status.subscribe();
         loop {
-            drop(self.status.subscribe().wait_for(has_outage).await);
+            drop(statuses.wait_for(has_problem).await);
             let addresses = Arc::clone(&self.status.borrow().addresses);
-            let search = self.connections.reach(&addresses, |channel| self.begin_healthy_watch(channel));
+            let search = self.connections.reach(&addresses, |channel| self.begin_better_watch(channel));
             if let Ok((address, watch)) = search.await {
                 return (address.to_owned(), watch);
             }
             tokio::time::sleep(SEARCH_PAUSE).await;
+            let is_urgent = |status: &WatchedStatus| has_outage(status) || !has_problem(status);
+            drop(tokio::time::timeout(FURTHER_SEARCH_PAUSE, statuses.wait_for(is_urgent)).await);
         }
     }
 
-    async fn begin_healthy_watch(&self, channel: Channel) -> Result<BegunWatch, WatchError> {
+    async fn begin_better_watch(&self, channel: Channel) -> Result<BegunWatch, WatchError> {
         let watch = self.begin_watch(channel).await?;
-        let is_healthy = find_own_cluster(&watch.first).is_some_and(|own| own.outage.is_empty());
-        if is_healthy { Ok(watch) } else { Err(WatchError::Outage) }
+        let is_better = rank_readable(&watch.clusters()) > rank_readable(self.status.borrow().announced());
+        if is_better { Ok(watch) } else { Err(WatchError::NoBetter) }
     }
 
     /// Records that no querier answers.
@@ -337,15 +383,18 @@ impl EntryFollower {
         });
     }
 
-    /// Resolves the queriers' addresses and returns the errors. A name that fails to resolve keeps its last addresses.
+    /// Resolves the queriers' addresses and returns the errors.
     async fn look_up(&self) -> Vec<LookupError> {
-        let (found, errors) = look_up(&self.config.addresses).await;
-        if errors.is_empty() || self.status.borrow().addresses.is_empty() {
-            self.status.send_if_modified(|status| {
-                status.addresses = Arc::new(found);
-                false
-            });
-        }
+        let (mut addresses, errors) = self.names.look_up().await;
+        self.status.send_if_modified(|status| {
+            match addresses.iter().position(|address| status.addresses.first() == Some(address)) {
+                // Reads stay with the watched querier.
+                Some(watched) => addresses.rotate_left(watched),
+                None => self.moved.notify_waiters(),
+            }
+            status.addresses = Arc::new(addresses);
+            false
+        });
         errors
     }
 
@@ -373,8 +422,7 @@ impl EntryFollower {
         for address in addresses.iter().cycle().take(addresses.len().max(SURVEYED_MIN)) {
             calls.push(async move {
                 let watch = self.begin_watch(self.connections.dial(address).ok()?).await.ok()?;
-                let clusters = watch.first.clusters.into_iter().map(KnownCluster::from).collect();
-                Some(AnnouncedAt { address, clusters })
+                Some(AnnouncedAt { address, clusters: watch.clusters() })
             });
         }
         let announced: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
@@ -382,6 +430,11 @@ impl EntryFollower {
             let mixed = mixed_addresses::compare(&addresses, &announced, status.mixed.clone());
             if let (None, Some(MixedAddresses { message, .. })) = (&status.mixed, &mixed) {
                 warn!(cluster = self.config.name, error = %message, "remote cluster is misconfigured");
+            }
+            // An open connection stays where it is when its name, or a proxy, is pointed at another cluster.
+            let watched = AnnouncedAt { address: "", clusters: status.announced().to_vec() };
+            if mixed.is_none() && announced.iter().any(|surveyed| watched.missing_at(surveyed).is_some()) {
+                self.moved.notify_waiters();
             }
             status.mixed = mixed;
             status.is_surveyed = true;
@@ -452,52 +505,11 @@ impl EntryFollower {
                 status.clusters = Some(Arc::new(clusters));
                 status.release = announcement.release;
                 status.sends_heartbeats = announcement.sends_heartbeats;
+                status.thanos_sources = announcement.thanos_sources.into();
             }
             !was_live || !announcement.unchanged
         });
     }
-}
-
-/// Why a configured name has no addresses.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum LookupError {
-    #[error("could not resolve {0:?}: {1}")]
-    Hosts(String, std::io::Error),
-    #[error(transparent)]
-    Services(discovery::DiscoveryError),
-    #[error("DNS lookup timed out")]
-    Timeout,
-}
-
-/// Resolves configured addresses; returns every `host:port` found, and an error for each name that failed.
-pub(crate) async fn look_up(addresses: &[ClusterAddress]) -> (Vec<String>, Vec<LookupError>) {
-    let mut found = Vec::new();
-    let mut errors = Vec::new();
-    for address in addresses {
-        let looked_up = match address {
-            ClusterAddress::Fixed(address) => Ok(vec![address.clone()]),
-            ClusterAddress::Hosts(address) => in_time(resolve_hosts(address)).await,
-            ClusterAddress::Services(name) => {
-                in_time(async { discovery::services(name).await.map_err(LookupError::Services) }).await
-            }
-        };
-        match looked_up {
-            Ok(addresses) => found.extend(addresses),
-            Err(failure) => errors.push(failure),
-        }
-    }
-    found.dedup();
-    (found, errors)
-}
-
-async fn in_time<T>(look_up: impl Future<Output = Result<T, LookupError>>) -> Result<T, LookupError> {
-    tokio::time::timeout(LOOK_UP_TIMEOUT, look_up).await.map_err(|_| LookupError::Timeout)?
-}
-
-async fn resolve_hosts(address: &str) -> Result<Vec<String>, LookupError> {
-    let found = tokio::net::lookup_host(address).await;
-    let found = found.map_err(|error| LookupError::Hosts(address.to_owned(), error))?;
-    Ok(found.map(|address| address.to_string()).collect())
 }
 
 #[cfg(test)]

@@ -71,6 +71,11 @@ impl FiringAlarms {
         Ok(())
     }
 
+    /// Returns whether an Alertmanager has accepted nothing from this process for a while.
+    pub(crate) fn are_notifications_failing(&self) -> bool {
+        self.session.own_alarm_causes().iter().any(|cause| cause.alarm == Alarm::NotificationsFailing.name())
+    }
+
     /// Adds a group with a rule for each alarm, if any fires, to the own cluster's groups.
     pub(crate) fn add_to(&self, groups: &mut Vec<Group>) {
         let now_ms = TimestampMs::now();

@@ -1,4 +1,6 @@
-//! Reports which other clusters and Thanos stores answer: in a gauge for each entry, and by an alarm.
+//! Reports which other clusters and Thanos stores answer: in a gauge for each entry, and by an alarm for each lost cluster.
+//!
+//! A cluster that a hub below has lost raises no alarm here if that hub tells an Alertmanager itself.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -6,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::Alarm;
-use session::ClusterSession;
+use session::{AlarmCheck, ClusterSession};
 use tokio_util::sync::CancellationToken;
 
 use crate::clusters::ClusterSet;
@@ -21,25 +23,33 @@ pub(crate) async fn run(
     session: Arc<ClusterSession>,
     shutdown: CancellationToken,
 ) -> Result<(), Infallible> {
-    // Each entry has a check of its own, so that restarts of one cluster after another do not add up to an alarm.
-    let mut checks = BTreeMap::new();
+    // Each cluster has a check of its own, so that restarts of one after another do not add up to an alarm.
+    let mut checks: BTreeMap<String, AlarmCheck> = BTreeMap::new();
+    let mut gauges: BTreeMap<String, bool> = BTreeMap::new();
     while shutdown.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
-        let mut earlier = std::mem::take(&mut checks);
-        let mut entries = clusters.others();
-        // A cluster from a file may have the name of a source of Thanos. Then the one that fails counts.
-        entries.sort_by_key(|entry| (entry.name.clone(), entry.error.is_empty()));
-        entries.dedup_by(|later, first| later.name == first.name);
-        for entry in entries {
-            let is_up = entry.error.is_empty();
-            clusters.metrics.up(&entry.name).set(i64::from(is_up));
-            let mut check = earlier.remove(&entry.name).unwrap_or_else(|| {
-                session.alarm_check(Alarm::ClusterUnreachable, ALARM_DELAY).for_entry(&entry.name)
-            });
-            check.report((!is_up).then(|| format!("cluster {:?}: {}", entry.name, entry.error)));
-            checks.insert(entry.name, check);
+        let earlier_gauges = std::mem::take(&mut gauges);
+        let mut causes = BTreeMap::new();
+        for entry in clusters.check_entries() {
+            let name = entry.displayed.name;
+            for problem in entry.problems.iter().filter(|problem| !problem.is_reported) {
+                causes.entry(problem.subject.clone()).or_insert_with(|| problem.describe(&name));
+            }
+            // A cluster from a file may have the name of a source of Thanos. Then the one that fails counts.
+            *gauges.entry(name).or_insert(true) &= entry.problems.is_empty();
         }
-        for removed in earlier.keys() {
+        for (name, is_up) in &gauges {
+            clusters.metrics.up(name).set(i64::from(*is_up));
+        }
+        for removed in earlier_gauges.keys().filter(|name| !gauges.contains_key(*name)) {
             clusters.metrics.remove_up(removed);
+        }
+        // Dropping a check withdraws its cause.
+        checks.retain(|subject, _| causes.contains_key(subject));
+        for (subject, cause) in causes {
+            let check = checks.entry(subject).or_insert_with_key(|subject| {
+                session.alarm_check(Alarm::ClusterUnreachable, ALARM_DELAY).for_entry(subject)
+            });
+            check.report(Some(cause));
         }
     }
     Ok(())

@@ -67,19 +67,24 @@ impl ChosenClusters {
         let wire = |scope| RulesRequest { scope: Some(scope), without_alerts, alert_limit: alerts.limit() };
         let call = |mut client: RemoteClient, wire| async move { client.rules(wire).await }.boxed();
         let parts = self.remote_lists::<_, GroupsResponse>(wire, call).await?;
-        let mut groups = Vec::new();
-        let mut warnings = Vec::new();
+        let mut groups: Vec<Group> = Vec::new();
+        let mut warnings = self.unserved.excuse(ReadKind::List)?;
         for (remote, (found, missing)) in self.remotes.iter().zip(parts) {
             warnings.extend(missing);
-            groups.extend(found.groups.into_iter().map(|group| {
-                let file = format!("{}:{}", remote.name(), group.file);
-                let cluster = match remote.clusters.as_slice() {
-                    // Releases before 0.5.0 do not name it.
-                    [only] => only.uuid.clone(),
-                    _ => group.cluster,
+            for mut group in found.groups {
+                group.file = format!("{}:{}", remote.name(), group.file);
+                // Releases before 0.5.0 do not name the cluster.
+                if let ([only], "") = (remote.clusters.as_slice(), group.cluster.as_str()) {
+                    group.cluster.clone_from(&only.uuid);
+                }
+                // A hub adds its alarms to each response, and may be asked for several of its clusters apart.
+                let is_same = |other: &Group| {
+                    lists_alarms(other) && other.file == group.file && other.cluster == group.cluster
                 };
-                Group { file, cluster, ..group }
-            }));
+                let is_repeated =
+                    lists_alarms(&group) && !group.cluster.is_empty() && groups.iter().any(is_same);
+                groups.extend((!is_repeated).then_some(group));
+            }
         }
         Ok((groups, warnings))
     }
@@ -103,6 +108,7 @@ impl ChosenClusters {
         let wire = |scope| TargetsRequest { scope: Some(scope) };
         let call = |mut client: RemoteClient, wire| async move { client.targets(wire).await }.boxed();
         let mut active = Vec::new();
+        targets.warnings.extend(self.unserved.excuse(ReadKind::List)?);
         for (found, warnings) in self.remote_lists::<_, TargetsResponse>(wire, call).await? {
             targets.warnings.extend(warnings);
             active.extend(found.active);

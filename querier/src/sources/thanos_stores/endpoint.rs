@@ -29,7 +29,7 @@ use crate::metrics::EntryMetrics;
 use crate::sources::callers::CalledEntry;
 use crate::sources::connections::EntryConnections;
 use crate::sources::connections::SilenceLimit;
-use crate::sources::watch::look_up;
+use crate::sources::names::EntryNames;
 
 /// A store says nothing while it works.
 const WITHOUT_HEARTBEATS: (HedgePolicy, SilenceLimit) = (HedgePolicy::WhenLost, SilenceLimit::NONE);
@@ -123,6 +123,7 @@ pub(super) struct FollowedSource {
     /// Logs once that the stores have history which is not read.
     pub(super) history_warning: Once,
     connections: EntryConnections,
+    names: EntryNames,
     /// Never empty: without an address there is one that stands for all, and has an error.
     endpoints: watch::Sender<Arc<Vec<StoreEndpoint>>>,
     /// Cancelled once every store has answered or failed.
@@ -147,6 +148,7 @@ impl FollowedSource {
         let connections = called.connections(context, context.shutdown())?;
         let endpoints = watch::Sender::new(Arc::new(vec![StoreEndpoint::unresolved()]));
         Ok(Self {
+            names: EntryNames::new(&config.addresses),
             config,
             timeout,
             history_warning: Once::new(),
@@ -261,13 +263,10 @@ impl FollowedSource {
 
     /// Resolves names; a name that fails to resolve keeps its last addresses.
     async fn find(&self) {
-        let (found, errors) = look_up(&self.config.addresses).await;
+        let (found, errors) = self.names.look_up().await;
         let known = self.endpoints();
         for error in &errors {
             warn!(source = self.config.name, error = error.to_string(), "cannot resolve Thanos stores");
-        }
-        if !errors.is_empty() && self.is_resolved() {
-            return;
         }
         let endpoint = |address: String| {
             let same = known.iter().find(|endpoint| endpoint.address == address);

@@ -1,0 +1,202 @@
+//! Chooses the entry through which each cluster is read. Pure.
+//!
+//! 1. [`refuse_copies`] takes an entry for absent if its cluster has the id of another one.
+//! 2. [`choose_routes`] gives each cluster to one entry, and assumes a cluster for each entry that has never answered.
+//! 3. `same_labels` applies `mirror_of` and `since`.
+//! 4. [`drop_answered_assumptions`] drops an assumed cluster that is known by another route.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::labels::quote;
+
+use super::known::{KnownCluster, NOT_ANSWERED, Presence};
+use super::watch::{EntryHealth, WatchedStatus};
+
+/// Treats an entry as one that has never answered if its cluster has the id of the own cluster or of an earlier entry's, but other
+/// labels. Requests name clusters by their ids, so only one of the two could be read, and the other would vanish from answers.
+pub(crate) fn refuse_copies(own: Option<&KnownCluster>, entries: &mut [(&str, WatchedStatus)]) {
+    for position in 0..entries.len() {
+        let Some(copy) = entries[position].1.own_cluster() else { continue };
+        let mut earlier =
+            own.into_iter().chain(entries[..position].iter().filter_map(|(_, status)| status.own_cluster()));
+        let is_original = |known: &&KnownCluster| {
+            known.ready && copy.ready && known.uuid == copy.uuid && known.external != copy.external
+        };
+        let Some(original) = earlier.find(is_original) else { continue };
+        let reason = format!(
+            "it has the id of {}, but other external labels: if it began with a copy of that cluster's disk, give it an empty one",
+            quote(original.title())
+        );
+        let labels = Arc::new(copy.external.clone());
+        let status = &mut entries[position].1;
+        status.health = EntryHealth::Away { reason: reason.into() };
+        status.configured_labels = labels;
+        status.clusters = None;
+    }
+}
+
+/// Returns the clusters that are read through each entry. `name` is this querier's name in paths, and `own` the id of its cluster.
+/// No route leads through this querier, or through one that the request has `passed`.
+///
+/// Prefers the route on which a cluster is live, then one without an outage, then the shorter path, then the first entry.
+pub(crate) fn choose_routes(
+    name: &str,
+    own: Option<&str>,
+    passed: &[String],
+    entries: &[(&str, WatchedStatus)],
+) -> Vec<Vec<KnownCluster>> {
+    let mut candidates = Vec::new();
+    for (entry, (entry_name, status)) in entries.iter().enumerate() {
+        let absence = status.health.absence();
+        let Some(clusters) = &status.clusters else {
+            let reason = absence.unwrap_or_else(|| NOT_ANSWERED.into());
+            let uuid = format!("{name}/{entry_name}");
+            candidates
+                .push((entry, KnownCluster::assume(uuid, entry_name, &status.configured_labels, reason)));
+            continue;
+        };
+        let is_loop = |known: &KnownCluster| known.path.iter().any(|hop| hop == name || passed.contains(hop));
+        for known in clusters.iter().filter(|known| !is_loop(known)) {
+            let mut known = known.clone();
+            if let Some(reason) = absence.clone() {
+                known.presence =
+                    if known.is_assumed() { Presence::Assumed { reason } } else { Presence::Away { reason } };
+                known.is_reported = false;
+            }
+            candidates.push((entry, known));
+        }
+    }
+    candidates.sort_by_key(|(entry, known)| {
+        (known.absence().is_some(), known.outage.is_some(), known.path.len(), *entry)
+    });
+    let mut routes = vec![Vec::new(); entries.len()];
+    let mut taken: BTreeSet<String> = own.into_iter().map(str::to_owned).collect();
+    for (entry, known) in candidates {
+        if taken.insert(known.uuid.clone()) {
+            routes[entry].push(known);
+        }
+    }
+    routes
+}
+
+/// Returns the querier in whose configuration a cluster is an entry; `None` for this one.
+fn find_lister(known: &KnownCluster) -> Option<&String> {
+    known.path.iter().rev().find(|hop| **hop != known.uuid)
+}
+
+/// Drops each assumed cluster whose labels and times another querier's list has as well: both mean the same cluster. Two entries of
+/// one list are different clusters, even with equal labels.
+pub(crate) fn drop_answered_assumptions(own: Option<&KnownCluster>, routes: &mut [Vec<KnownCluster>]) {
+    // One at a time, so that one of several equal assumptions stays.
+    for entry in (0..routes.len()).rev() {
+        for position in (0..routes[entry].len()).rev() {
+            let assumed = &routes[entry][position];
+            let is_same = |other: &KnownCluster| {
+                other.external == assumed.external
+                    && other.times() == assumed.times()
+                    && find_lister(other) != find_lister(assumed)
+            };
+            if assumed.is_assumed()
+                && !assumed.external.is_empty()
+                && own.into_iter().chain(routes.iter().flatten()).any(is_same)
+            {
+                routes[entry].remove(position);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::TimestampMs;
+
+    use super::*;
+
+    fn known(uuid: &str, path: &[&str]) -> KnownCluster {
+        KnownCluster {
+            uuid: uuid.to_owned(),
+            ready: true,
+            external: [("cluster".to_owned(), "eu".to_owned())].into(),
+            path: path.iter().map(|hop| (*hop).to_owned()).collect(),
+            ..KnownCluster::default()
+        }
+    }
+
+    fn entry(health: EntryHealth, clusters: Vec<KnownCluster>) -> (&'static str, WatchedStatus) {
+        ("e", WatchedStatus { health, clusters: Some(Arc::new(clusters)), ..WatchedStatus::default() })
+    }
+
+    fn live(clusters: Vec<KnownCluster>) -> (&'static str, WatchedStatus) {
+        entry(EntryHealth::Live, clusters)
+    }
+
+    fn list_ids(routes: &[Vec<KnownCluster>]) -> Vec<Vec<&str>> {
+        routes.iter().map(|route| route.iter().map(|known| known.uuid.as_str()).collect()).collect()
+    }
+
+    #[test]
+    fn each_cluster_is_read_by_one_route() {
+        let check = |entries: &[(&str, WatchedStatus)], expected: &[&[&str]]| {
+            let routes = choose_routes("me", Some("own"), &["caller".to_owned()], entries);
+            assert_eq!(list_ids(&routes), expected);
+        };
+        let near = || vec![known("1", &["x"])];
+        let away = || entry(EntryHealth::Away { reason: "gone".into() }, near());
+        // A diamond: the shorter path wins, then the first entry; the local cluster is never read through an entry.
+        let far = || vec![known("1", &["t", "x"]), known("2", &["t", "y"]), known("own", &["t", "z"])];
+        check(&[live(far()), live(near())], &[&["2"], &["1"]]);
+        check(&[live(far()), away()], &[&["1", "2"], &[]]);
+        check(&[live(near()), live(near())], &[&["1"], &[]]);
+        check(&[("new", WatchedStatus::default())], &[&["me/new"]]);
+        // A hub that has lost a cluster is no route to it, unless there is no other.
+        let lost = || {
+            vec![KnownCluster {
+                presence: Presence::Away { reason: "gone".into() },
+                ..known("1", &["r", "x"])
+            }]
+        };
+        check(&[live(lost()), live(far())], &[&[], &["1", "2"]]);
+        check(&[live(lost()), away()], &[&[], &["1"]]);
+        check(&[live(lost())], &[&["1"]]);
+        // Loops: a path may include neither this querier nor its caller.
+        check(&[live(vec![known("1", &["t", "me"]), known("2", &["t"])])], &[&["2"]]);
+        check(&[live(vec![known("1", &["caller", "x"])]), away()], &[&[], &["1"]]);
+    }
+
+    #[test]
+    fn an_assumption_gives_way_only_to_the_same_cluster_in_another_list() {
+        let assumed = |uuid: &str, path: &[&str]| KnownCluster {
+            presence: Presence::Assumed { reason: "gone".into() },
+            ..known(uuid, path)
+        };
+        let rebuilt = KnownCluster { since_ms: Some(TimestampMs(5)), ..known("1", &["x", "1"]) };
+        for (first, second, expected) in [
+            (assumed("me/eu", &[]), known("1", &["x", "1"]), vec!["1"]),
+            (assumed("x/eu", &["x"]), known("1", &["1"]), vec!["1"]),
+            (assumed("x/eu", &["x"]), assumed("y/eu", &["y"]), vec!["x/eu"]),
+            (assumed("me/eu", &[]), known("1", &["1"]), vec!["me/eu", "1"]),
+            (assumed("x/eu", &["x"]), known("1", &["x", "1"]), vec!["x/eu", "1"]),
+            (assumed("me/eu", &[]), rebuilt, vec!["me/eu", "1"]),
+        ] {
+            let mut routes = [vec![first], vec![second]];
+            drop_answered_assumptions(None, &mut routes);
+            assert_eq!(list_ids(&routes).concat(), expected);
+        }
+        let mut routes = [vec![assumed("x/eu", &["x"])]];
+        drop_answered_assumptions(Some(&known("own", &[])), &mut routes);
+        assert!(routes[0].is_empty(), "a neighbour assumes this very cluster");
+    }
+
+    #[test]
+    fn a_copy_with_other_labels_counts_as_absent() {
+        let copy =
+            KnownCluster { external: [("cluster".to_owned(), "us".to_owned())].into(), ..known("1", &["1"]) };
+        let mut entries = [live(vec![known("1", &["1"])]), live(vec![known("1", &["1"])]), live(vec![copy])];
+        refuse_copies(None, &mut entries);
+        let routes = choose_routes("me", None, &[], &entries);
+        assert_eq!(list_ids(&routes), [vec!["1"], vec![], vec!["me/e"]]);
+        assert_eq!(routes[2][0].title(), "us");
+        assert!(routes[2][0].absence().is_some_and(|reason| reason.starts_with("it has the id of \"eu\"")));
+    }
+}
