@@ -98,6 +98,7 @@ mod tenants;
 mod terminal;
 mod thanos;
 mod thanos_bucket;
+mod tiers;
 mod traces;
 mod undo;
 mod unknown_state;
