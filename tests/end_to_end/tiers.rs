@@ -140,8 +140,9 @@ async fn a_spoke_is_missed_while_its_receiver_is_away_also_after_a_restart() {
         ("other", json!(["eu"])),
         ("load{cluster='eu'}", json!(["eu"])),
     ] {
-        let values = hub.norn.api().data("/api/v1/label/cluster/values", &[("match[]", selector)]).await;
-        assert_eq!(values.expect("it answers"), expected, "{selector}");
+        let response = hub.norn.api().ask("/api/v1/label/cluster/values", &[("match[]", selector)]).await;
+        let values: Value = serde_json::from_str(&response.expect("it answers").1).expect("JSON");
+        assert_eq!(values["data"], expected, "{selector}");
     }
     hub.restart().await;
     let response = ask(&hub.norn, SUM, &PARTIAL).await;
