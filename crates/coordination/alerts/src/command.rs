@@ -58,7 +58,7 @@ pub struct RuleChange {
     pub evaluated_ms: TimestampMs,
     /// Until which evaluation an alert whose series is absent stays as it is, since there was an outage.
     pub settled_ms: TimestampMs,
-    /// The last evaluation before that outage: only alerts that had fired by then stay. `None` if none stays, or if it is unknown.
+    /// An evaluation before the end of that outage: only alerts that had fired by then stay. `None` if none stays, or if it is unknown.
     pub before_gap_ms: Option<TimestampMs>,
     /// The link to the rule's expression; empty if unchanged.
     pub source: Arc<str>,

@@ -5,8 +5,8 @@
 //! `rules/alerting.go`, `Eval`. It differs where a ruler or the whole cluster was down: see `docs/alerts.md`.
 
 mod commits;
+mod holds;
 mod moves;
-mod outage;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -17,7 +17,10 @@ use model::labels::METRIC_NAME;
 use model::varint::ByteCursor;
 use model::{LabelSet, TimestampMs};
 
+pub use self::holds::ReadClusters;
+use self::holds::{AlertHold, load_holds};
 use crate::alert::{AlertAnnotations, AlertStage, AlertState, RuleAlert};
+use crate::gap::GapEvidence;
 use crate::state::RuleAlertState;
 
 /// How long a resolved alert keeps being sent, as in Prometheus. It is last sent before that period ends, as the compliance
@@ -33,7 +36,7 @@ const STATE_LABEL: &str = "alertstate";
 pub struct AlertTimes {
     /// The longest gap between two evaluations before data may be missing: the query lookback.
     pub lookback_ms: i64,
-    /// The longest outage that pending alerts survive, and that firing ones are held through.
+    /// The longest outage that pending alerts survive, and the longest that firing ones are held.
     pub outage_tolerance_ms: i64,
     /// The minimum time that an alert stays pending after an outage, if its rule's `for` is at least as long.
     pub grace_ms: i64,
@@ -118,20 +121,13 @@ pub struct RuleAlerts {
     alerts: BTreeMap<LabelSet, RuleAlert>,
     /// The last evaluation at which the query was answered.
     evaluated_ms: Option<TimestampMs>,
-    /// Until which evaluation alerts are held: there was a gap, and data may still be missing.
-    settled_ms: TimestampMs,
-    /// The last evaluation with a result before that gap.
-    before_gap_ms: TimestampMs,
-    /// Whether the alert state has yet to learn of that gap.
-    has_uncommitted_gap: bool,
-    /// The longest gap in the data since the last result.
-    gap_ms: i64,
-    /// The longest of those gaps in which the rule had no result either.
-    unwatched_ms: i64,
-    /// Whether the last result is from before this ruler took the rule over.
-    is_taken_over: bool,
-    /// The first evaluation since the last result at which the data was unavailable.
-    unavailable_ms: Option<TimestampMs>,
+    evidence: GapEvidence,
+    /// The clusters that the next result covers; `None` for all.
+    read_clusters: Option<ReadClusters>,
+    /// The alerts that stay although their series may be absent.
+    holds: BTreeMap<LabelSet, AlertHold>,
+    /// Whether the alert state has yet to learn of one of them.
+    has_uncommitted_hold: bool,
     committed: BTreeMap<LabelSet, CommittedAlert>,
     /// In how many changes without a result each alert was sent: the alert state may have it as in any of them, or as `committed` says.
     in_doubt: BTreeMap<LabelSet, u64>,
@@ -166,16 +162,8 @@ impl RuleAlerts {
             alerts.iter().map(|(labels, alert)| (labels.clone(), CommittedAlert::from(alert))).collect();
         let evaluated_ms = Some(state.evaluated_ms);
         let source = Arc::clone(&state.source);
-        Self {
-            alerts,
-            evaluated_ms,
-            settled_ms: state.settled_ms,
-            // Below cluster level 8 the state does not say when the gap began, so all alerts that fire by now are held.
-            before_gap_ms: state.before_gap_ms.unwrap_or(state.evaluated_ms),
-            committed,
-            source,
-            ..Self::default()
-        }
+        let holds = load_holds(state, &alerts);
+        Self { alerts, evaluated_ms, holds, committed, source, ..Self::default() }
     }
 
     /// Applies the result of the rule's query at an evaluation.
@@ -190,14 +178,14 @@ impl RuleAlerts {
         times: &AlertTimes,
     ) -> Result<(), RuleError> {
         let present = by_labels(found)?;
-        self.mind_outage(eval_ms, options, times);
-        let held_if_fired_by = self.held_if_fired_by(eval_ms);
+        self.apply_gap(&present, eval_ms, options, times);
         // Resolved alerts give way in a storm, or series that come and go would pile up.
         let keeps_resolved = self.alerts.len() <= options.alerts_max();
         self.alerts.retain(|labels, alert| {
             present.contains_key(labels)
+                || self.holds.contains_key(labels)
                 || ((keeps_resolved || alert.stage.state() != AlertState::Resolved)
-                    && continues_absent(&mut alert.stage, eval_ms, options, held_if_fired_by))
+                    && continues_absent(&mut alert.stage, eval_ms, options))
         });
         self.apply_present(present, eval_ms, options)
     }
@@ -215,7 +203,7 @@ impl RuleAlerts {
         times: &AlertTimes,
     ) -> Result<(), RuleError> {
         let mut present = by_labels(found)?;
-        self.mind_outage(eval_ms, options, times);
+        self.apply_gap(&present, eval_ms, options, times);
         self.alerts.retain(|_, alert| alert.stage.state() != AlertState::Resolved);
         let mut room = options.alerts_max().saturating_sub(self.alerts.len());
         present.retain(|labels, _| {
@@ -408,18 +396,12 @@ fn by_labels(found: Vec<FoundAlert>) -> Result<BTreeMap<LabelSet, FoundAlert>, R
 }
 
 /// Returns whether an alert whose series is absent is remembered, and how.
-fn continues_absent(
-    stage: &mut AlertStage,
-    eval_ms: TimestampMs,
-    options: &RuleOptions,
-    held_if_fired_by: Option<TimestampMs>,
-) -> bool {
+fn continues_absent(stage: &mut AlertStage, eval_ms: TimestampMs, options: &RuleOptions) -> bool {
     match stage.state() {
         AlertState::Resolved => {
             stage.resolved_at_ms.is_some_and(|resolved_ms| eval_ms - resolved_ms < RESOLVED_KEPT_MS)
         }
         AlertState::Pending => false,
-        AlertState::Firing if held_if_fired_by.is_some_and(|by_ms| stage.fired_at_ms <= Some(by_ms)) => true,
         AlertState::Firing => {
             if options.keep_firing_for_ms > 0 {
                 let since_ms = *stage.kept_since_ms.get_or_insert(eval_ms);

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use crate::{
     AlertAnnotations, AlertCommand, AlertNotice, AlertState, AlertTimes, AlertingState, FoundAlert,
-    GroupRight, RuleAlerts, RuleError, RuleId, RuleOptions,
+    GroupRight, ReadClusters, RuleAlerts, RuleError, RuleId, RuleOptions,
 };
 
 const MINUTE: i64 = 60_000;
@@ -39,19 +39,34 @@ fn labels(name: &str) -> LabelSet {
     LabelSet::from_pairs([("alertname", "A"), ("i", name)])
 }
 
+fn read_only(name: &str) -> ReadClusters {
+    ReadClusters { label: "i".to_owned(), values: [name.to_owned()].into() }
+}
+
 /// Returns the notices of an evaluation that took no time.
 fn take_notices(loaded: &mut RuleAlerts, at_ms: TimestampMs, options: &RuleOptions) -> Vec<AlertNotice> {
     loaded.notices(at_ms, at_ms + TIMES.validity_ms(options.interval_ms), &TIMES)
 }
 
-/// Evaluates at one time after another: `x` the series is there, `_` it is not, `?` no ruler evaluates, `e` the query is not answered.
+/// Evaluates at one time after another: `x` the series is there, `_` it is not, `?` no ruler evaluates, `e` the query is not answered,
+/// `~` a slow group skips the time, `c` the alert's cluster is away, `r` the series is absent while a recording rule fails.
 /// Returns the states: `p` pending, `f` firing, `r` resolved, `.` none; in upper case where a notice was sent.
 fn states(script: &str, options: RuleOptions) -> String {
     let mut loaded = RuleAlerts::default();
+    let mut failing_since_ms = None;
     let evaluation = |(minute, now): (i64, char)| {
         let at_ms = minute * MINUTE;
+        failing_since_ms = (now == 'r').then(|| failing_since_ms.unwrap_or(at_ms - MINUTE));
+        if let Some(since_ms) = failing_since_ms {
+            loaded.note_failed_recording(TimeRange::from_ms(since_ms, at_ms));
+        }
+        loaded.note_read_clusters((now == 'c').then(|| read_only("b")));
         let notices = match now {
-            '?' => return '?',
+            '~' => return '~',
+            '?' => {
+                loaded.note_takeover();
+                return '?';
+            }
             'e' => {
                 loaded.note_unavailable(TimestampMs(at_ms));
                 take_notices(&mut loaded, TimestampMs(at_ms), &options)
@@ -87,7 +102,18 @@ fn alerts_come_and_go() {
         ("a resolution is told for 15 minutes", (0, 0), "x__________________", "FRRRRRRRRRRRRRRR..."),
         ("it comes back as a new one", (2, 0), "xxx_xxx", "ppFRppF"),
         ("a query without an answer ends nothing", (0, 0), "xeeex", "FFFFF"),
-        ("what a slow group skips counts towards for", (4, 0), "xx??xx", "pp??FF"),
+        ("what a slow group skips counts towards for", (4, 0), "xx~~xx", "pp~~FF"),
+        ("even beyond the lookback", (12, 0), "x~~~~~~x~~~~~~x", "p~~~~~~p~~~~~~F"),
+        ("and it holds nothing", (0, 0), "x~~~~~~_", "F~~~~~~R"),
+        ("one failure holds an alert that is absent right after it", (0, 0), "xe______", "FFFFFFFR"),
+        ("but not one that was back", (0, 0), "xex_", "FFFR"),
+        ("a longer gap holds that too", (0, 0), "xeex_____", "FFFFFFFFR"),
+        ("no hold is renewed for an alert that was absent", (0, 0), "xee__ee___", "FFFFFFFFRR"),
+        ("it is for one that was back", (0, 0), "xee_xee______", "FFFFFFFFFFFFR"),
+        ("a failing recording rule holds, until a lookback later", (0, 0), "xrrrrrrr_____", "FFFFFFFFFFFFR"),
+        ("it holds nothing that is pending", (2, 0), "xxrxxx", "pp.ppF"),
+        ("an absent cluster is like a failed query", (0, 0), "xccccccc______", "FFFFFFFFFFFFFR"),
+        ("also for what is pending", (4, 0), "xxccxxx", "ppppppF"),
         ("unavailable data does not", (4, 0), "xxeexxx", "ppppppF"),
         ("a long absence does not count towards for", (3, 0), "xx?????????xxx", "pp?????????pFF"),
         ("after it absence ends nothing until data are back", (0, 0), "x?????????______", "F?????????FFFFFR"),
@@ -154,9 +180,46 @@ fn unavailable_data_resolves_nothing_during_or_after_an_outage() {
     let notified = states(&format!("x{}{}", "e".repeat(10), "_".repeat(62)), hourly);
     assert_eq!(
         notified,
-        format!("{}R", "F".repeat(72)),
-        "a rate is too low until the gap has left its range"
+        format!("{}RR", "F".repeat(71)),
+        "a rate is too low until the gap has left its range, but the tolerance ends the hold"
     );
+    let shorter = RuleOptions { ranges_ms: vec![10 * MINUTE], ..options(0, 0) };
+    assert_eq!(states("xeexx_____ee___", shorter), "FFFFFFFFFFFFFFR", "the timeline in the module `gap`");
+}
+
+#[test]
+fn the_tolerance_ends_a_hold_whose_cause_goes_on() {
+    for (cause, minutes) in [("r", 61), ("c", 62)] {
+        let notified = states(&format!("x{}", cause.repeat(70)), options(0, 0));
+        assert_eq!(notified, "F".repeat(minutes) + &"R".repeat(71 - minutes), "{cause}");
+    }
+}
+
+#[test]
+fn a_failing_recording_rule_postpones_no_alert_of_a_slow_group() {
+    let mut loaded = RuleAlerts::default();
+    for minute in [0, 6, 12] {
+        loaded.note_failed_recording(TimeRange::from_ms(0, minute * MINUTE));
+        let result = vec![found("a", 1.0)];
+        loaded.evaluate(result, TimestampMs(minute * MINUTE), &options(12, 0), &TIMES).expect("one series");
+    }
+    assert_eq!(loaded.active().next().map(|(_, alert)| alert.stage.state()), Some(AlertState::Firing));
+}
+
+#[test]
+fn alerts_of_other_clusters_come_and_go_while_one_is_away() {
+    let mut loaded = RuleAlerts::default();
+    let mut evaluate = |minute: i64, read: Option<ReadClusters>, names: &[&str]| {
+        loaded.note_read_clusters(read);
+        let result = names.iter().map(|name| found(name, 1.0)).collect();
+        loaded.evaluate(result, TimestampMs(minute * MINUTE), &options(0, 0), &TIMES).expect("they differ");
+        loaded.active().map(|(labels, _)| labels.get("i")).collect::<String>()
+    };
+    assert_eq!(evaluate(0, None, &["a"]), "a");
+    assert_eq!(evaluate(1, Some(read_only("b")), &["b"]), "ab");
+    assert_eq!(evaluate(2, Some(read_only("b")), &[]), "a");
+    assert_eq!(evaluate(3, None, &["b"]), "ab");
+    assert_eq!(evaluate(4, None, &[]), "a", "only the cluster that was away has a gap");
 }
 
 #[test]

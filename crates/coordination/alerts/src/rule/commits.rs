@@ -40,9 +40,9 @@ impl RuleAlerts {
         let removed = self.committed.keys().chain(maybe_committed);
         let removed = removed.filter(|labels| !self.alerts.contains_key(*labels));
         let removed: Vec<_> = removed.cloned().collect();
-        // A successor must know of a gap even if it changed no alert.
-        let has_new_gap = self.has_uncommitted_gap && !self.committed.is_empty();
-        let is_some = !put.is_empty() || !removed.is_empty() || has_new_gap;
+        // A successor must know of a hold even if it changed no alert.
+        let has_new_hold = self.has_uncommitted_hold && !self.committed.is_empty();
+        let is_some = !put.is_empty() || !removed.is_empty() || has_new_hold;
         is_some.then(|| RuleChange { removed, put, ..self.progress(rule) })
     }
 
@@ -55,11 +55,12 @@ impl RuleAlerts {
 
     fn progress(&self, rule: RuleId) -> RuleChange {
         let evaluated_ms = self.evaluated_ms.unwrap_or_default();
+        let (settled_ms, before_gap_ms) = self.summarize_holds();
         RuleChange {
             rule,
             evaluated_ms,
-            settled_ms: self.settled_ms,
-            before_gap_ms: self.held_if_fired_by(evaluated_ms),
+            settled_ms,
+            before_gap_ms,
             source: Arc::default(),
             removed: Vec::new(),
             put: Vec::new(),
@@ -89,7 +90,7 @@ impl RuleAlerts {
         for labels in change.alerts() {
             self.in_doubt.remove(labels);
         }
-        self.has_uncommitted_gap = false;
+        self.has_uncommitted_hold = false;
         if !change.source.is_empty() {
             self.source = Arc::clone(&change.source);
         }

@@ -48,11 +48,12 @@ impl RuleAlerts {
         let known = self.alerts.len();
         for (labels, alert) in adopted {
             self.alerts.entry(labels.clone()).or_insert_with(|| alert.clone());
+            if let Some(hold) = former.holds.get(labels) {
+                self.holds.entry(labels.clone()).or_insert(*hold);
+            }
         }
         if self.alerts.len() > known {
             self.evaluated_ms = self.evaluated_ms.max(former.evaluated_ms);
-            self.settled_ms = self.settled_ms.max(former.settled_ms);
-            self.before_gap_ms = self.before_gap_ms.max(former.before_gap_ms);
         }
     }
 }

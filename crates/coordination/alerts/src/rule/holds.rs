@@ -1,0 +1,199 @@
+//! Applies a [`Gap`] to a rule's alerts.
+//!
+//! A firing alert is *held* after a gap: for a while it does not resolve when its series is absent. A hold is not renewed for an alert
+//! whose series was absent before the new gap, and lasts no longer than the outage tolerance. Pending alerts are not held, or spikes
+//! would add up to a rule's `for`.
+//!
+//! A result that lacks an alert's cluster is no result for that alert. It stays as it is, as if the query had failed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{LabelSet, TimeRange, TimestampMs};
+
+use super::{AlertTimes, FoundAlert, RuleAlerts, RuleOptions};
+use crate::alert::{AlertStage, AlertState, RuleAlert};
+use crate::gap::{Gap, GapEvidence, classify};
+use crate::state::RuleAlertState;
+
+/// The clusters that a result covers, when it lacks others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReadClusters {
+    /// The label that shows the cluster of an alert.
+    pub label: String,
+    /// The values of that label for which the result is complete.
+    pub values: BTreeSet<String>,
+}
+
+/// Why an alert may stay although its series is absent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct AlertHold {
+    /// The first evaluation at which it is no longer held.
+    until_ms: Option<TimestampMs>,
+    /// The first of the latest results without its series.
+    absent_since_ms: Option<TimestampMs>,
+    /// The last result that covered its cluster, if the latest did not.
+    read_ms: Option<TimestampMs>,
+}
+
+/// A new result, as the holds of all alerts see it.
+struct NewResult<'a> {
+    evidence: GapEvidence,
+    /// From the rule's last result to this one.
+    between: TimeRange,
+    options: &'a RuleOptions,
+    times: &'a AlertTimes,
+}
+
+impl RuleAlerts {
+    /// Notes a time in which the cluster may have stored no samples. It counts at each result until the first one after it.
+    pub fn note_gap(&mut self, gap: TimeRange) {
+        if self.evaluated_ms.is_some_and(|evaluated_ms| evaluated_ms < gap.end) {
+            let known = self.evidence.without_samples.get_or_insert(gap);
+            *known = TimeRange::new(known.start.min(gap.start), known.end.max(gap.end));
+        }
+    }
+
+    /// Notes for the next result that a recording rule, on which this rule depends, has found something unavailable all this time.
+    pub fn note_failed_recording(&mut self, gap: TimeRange) {
+        self.evidence.without_recordings = Some(gap);
+    }
+
+    /// Notes that nobody may have had the rule since its last result.
+    pub fn note_takeover(&mut self) {
+        self.evidence.is_taken_over = true;
+    }
+
+    /// Notes that the data was unavailable at an evaluation.
+    pub fn note_unavailable(&mut self, eval_ms: TimestampMs) {
+        self.evidence.unread_since_ms.get_or_insert(eval_ms);
+    }
+
+    /// Notes which clusters the next result covers; `None` for all.
+    pub fn note_read_clusters(&mut self, clusters: Option<ReadClusters>) {
+        self.read_clusters = clusters;
+    }
+
+    /// Applies what was noted since the last result. Afterwards, `holds` has exactly the alerts that stay without their series.
+    pub(super) fn apply_gap(
+        &mut self,
+        present: &BTreeMap<LabelSet, FoundAlert>,
+        eval_ms: TimestampMs,
+        options: &RuleOptions,
+        times: &AlertTimes,
+    ) {
+        let evidence = std::mem::take(&mut self.evidence);
+        let read_clusters = self.read_clusters.take();
+        let mut former_holds = std::mem::take(&mut self.holds);
+        let between = TimeRange::new(self.evaluated_ms.unwrap_or(eval_ms), eval_ms);
+        let result = NewResult { evidence, between, options, times };
+        self.alerts.retain(|labels, RuleAlert { stage, .. }| {
+            if stage.state() == AlertState::Resolved {
+                return true;
+            }
+            let former = former_holds.remove(labels).unwrap_or_default();
+            let is_present = present.contains_key(labels);
+            let is_read = is_present
+                || read_clusters.as_ref().is_none_or(|read| read.values.contains(labels.get(&read.label)));
+            let last_read_ms = former.read_ms.unwrap_or(between.start);
+            let hold = match result.classify_for(former) {
+                Gap::BeyondTolerance => return outlasts_tolerance(stage, last_read_ms, options),
+                _ if !is_read => Some(AlertHold { read_ms: Some(last_read_ms), ..former }),
+                gap if stage.state() == AlertState::Pending => {
+                    result.postpone(stage, gap);
+                    None
+                }
+                gap => {
+                    let absent_since_ms = former.absent_since_ms.or(stage.kept_since_ms).unwrap_or(eval_ms);
+                    result.extend_hold(former.until_ms, (!is_present).then_some(absent_since_ms), gap)
+                }
+            };
+            if let Some(hold) = hold {
+                self.has_uncommitted_hold |= hold.until_ms > former.until_ms;
+                self.holds.insert(labels.clone(), hold);
+            }
+            true
+        });
+    }
+
+    /// Returns the end of the last hold, and when the last of the held alerts began to fire. The alert state has no more of them.
+    pub(super) fn summarize_holds(&self) -> (TimestampMs, Option<TimestampMs>) {
+        let mut summary = (TimestampMs::ZERO, None);
+        for (labels, hold) in &self.holds {
+            if let (Some(until_ms), Some(alert)) = (hold.until_ms, self.alerts.get(labels)) {
+                summary = (summary.0.max(until_ms), summary.1.max(alert.stage.fired_at_ms));
+            }
+        }
+        summary
+    }
+}
+
+/// Returns the holds that follow from their summary in the alert state. In doubt an alert is held.
+pub(super) fn load_holds(
+    state: &RuleAlertState,
+    alerts: &BTreeMap<LabelSet, RuleAlert>,
+) -> BTreeMap<LabelSet, AlertHold> {
+    // Below cluster level 8 the state does not say which alerts are held, so all are that fire by now.
+    let fired_by_ms = state.before_gap_ms.unwrap_or(state.evaluated_ms);
+    let is_held = |stage: &AlertStage| {
+        state.evaluated_ms < state.settled_ms
+            && stage.state() == AlertState::Firing
+            && stage.fired_at_ms <= Some(fired_by_ms)
+    };
+    let hold = AlertHold { until_ms: Some(state.settled_ms), ..AlertHold::default() };
+    alerts
+        .iter()
+        .filter(|(_, alert)| is_held(&alert.stage))
+        .map(|(labels, _)| (labels.clone(), hold))
+        .collect()
+}
+
+impl NewResult<'_> {
+    /// Classifies the time since the last result that covered an alert's cluster.
+    fn classify_for(&self, hold: AlertHold) -> Gap {
+        let Some(read_ms) = hold.read_ms else {
+            return classify(self.evidence, self.between, self.options, self.times);
+        };
+        let evidence =
+            GapEvidence { unread_since_ms: Some(read_ms + self.options.interval_ms), ..self.evidence };
+        classify(evidence, TimeRange::new(read_ms, self.between.end), self.options, self.times)
+    }
+
+    /// Returns the hold of an alert after this result, if it has one. `absent_since_ms` is `None` if the result has its series.
+    fn extend_hold(
+        &self,
+        mut until_ms: Option<TimestampMs>,
+        absent_since_ms: Option<TimestampMs>,
+        gap: Gap,
+    ) -> Option<AlertHold> {
+        let eval_ms = self.between.end;
+        if let Gap::Tolerated(effect) = gap
+            && absent_since_ms.map_or(!effect.is_brief, |since_ms| since_ms > effect.start_ms)
+        {
+            until_ms = until_ms.max(Some(eval_ms.saturating_add(effect.hold_ms)));
+        }
+        if let Some(since_ms) = absent_since_ms {
+            until_ms = until_ms.min(Some(since_ms.saturating_add(self.times.outage_tolerance_ms)));
+        }
+        (until_ms > Some(eval_ms)).then_some(AlertHold { until_ms, absent_since_ms, read_ms: None })
+    }
+
+    /// Discounts a gap from the `for` of a pending alert.
+    fn postpone(&self, stage: &mut AlertStage, gap: Gap) {
+        let Gap::Tolerated(effect) = gap else { return };
+        let for_ms = self.options.for_ms;
+        stage.active_at_ms += effect.unwatched_ms;
+        if effect.is_long && for_ms >= self.times.grace_ms {
+            stage.active_at_ms = stage.active_at_ms.max(self.between.end + self.times.grace_ms - for_ms);
+        }
+    }
+}
+
+/// Returns whether an alert is remembered after a gap beyond the tolerance. A pending one begins again.
+fn outlasts_tolerance(stage: &mut AlertStage, last_read_ms: TimestampMs, options: &RuleOptions) -> bool {
+    let is_firing = stage.state() == AlertState::Firing;
+    // If `keep_firing_for` began only now, an alert that ended hours ago would page again.
+    if is_firing && options.keep_firing_for_ms > 0 {
+        stage.kept_since_ms.get_or_insert(last_read_ms);
+    }
+    is_firing
+}
