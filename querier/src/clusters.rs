@@ -5,12 +5,13 @@
 //! 2. Their announcements say which clusters exist, the route to each, and which data each is likely to hold. `own` is what this
 //!    querier announces of the local cluster.
 //! 3. `choice` makes the sources of a query from them, `rule_scope` those of a rule, and `as_cluster` those of a query that
-//!    takes the view of one cluster. `crate::fan_out` reads them.
+//!    takes the view of one cluster. `absent` leaves out those that an alerting rule can do without. `crate::fan_out` reads them.
 //! 4. `health` says what is wrong with each entry, for the status, the gauges and the alarms.
 //!
 //! Invariants: an entry is never silently skipped: it answers, or is reported as missing. No cluster is read over two routes,
 //! so nothing is counted twice.
 
+mod absent;
 mod as_cluster;
 mod choice;
 mod files;
@@ -31,6 +32,7 @@ use promql::Engine;
 use remote_read::RemoteReads;
 use service::ServiceContext;
 
+pub(crate) use self::absent::AbsentClusters;
 pub(crate) use self::choice::ChosenClusters;
 pub use self::files::ClusterList;
 pub(crate) use self::own::OwnCluster;

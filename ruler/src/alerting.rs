@@ -4,10 +4,12 @@
 //! 1. [`GroupAlerts::take_over`] takes the group over in the alert state, and continues with the alerts that another ruler left there (`takeover`).
 //! 2. [`GroupAlerts::evaluate`] applies a rule's result, and commits the changes. A ruler that cannot commit sends nothing.
 //! 3. [`GroupAlerts::send_alerts`] passes the alerts that are due on (`notices`). Built-in notifiers read them from the alert state instead.
-//! 4. The alerts of a rule that leaves the group expire, unless another group continues them (`moved`).
+//! 4. The alerts of a rule that leaves the group expire, unless another group continues them (`moved`). Those of a group that vanished
+//!    together with its ruler are removed later (`abandoned`).
 //!
 //! Below the cluster level that introduces the alert state, alerts exist only in this process.
 
+mod abandoned;
 mod former_copies;
 mod held_rule;
 mod moved;
@@ -19,7 +21,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use alertmanager_state::{AlertmanagerCommand, PostedAlert as NotifiedAlert};
-use alerts::{AlertCommand, AlertState, GroupRight, RuleAlert, RuleChange, RuleId};
+use alerts::{AlertCommand, AlertState, GroupRight, ReadClusters, RuleAlert, RuleChange, RuleId};
 use cluster::{ClusterLevel, StateError};
 use config::rules::AlertingRule;
 use futures::{StreamExt, TryStreamExt};
@@ -28,11 +30,13 @@ use service::{ServiceContext, WorkSize};
 use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
 
+pub(crate) use self::abandoned::retire_abandoned_groups;
 pub(crate) use self::held_rule::{HeldRule, PART_ALERTS_MAX, SharedAlerts};
 pub(crate) use self::moved::FormerRules;
 pub(crate) use self::namesakes::match_stored_ids;
 use self::namesakes::{make_id, match_ids};
 use crate::expand::TemplateExpander;
+use crate::failed_recordings::FailedRecordings;
 use crate::gaps::DataGaps;
 use crate::group::memory::TextMemory;
 use crate::load::LoadedGroup;
@@ -59,6 +63,7 @@ pub(crate) struct GroupAlerts {
     session: Arc<ClusterSession>,
     notices: GroupNotices,
     gaps: DataGaps,
+    pub(crate) recordings: Arc<FailedRecordings>,
     former: Arc<FormerRules>,
     settings: AlertSettings,
     metrics: AlertMetrics,
@@ -97,6 +102,7 @@ impl GroupAlerts {
         context: ServiceContext,
         notices: GroupNotices,
         gaps: DataGaps,
+        recordings: Arc<FailedRecordings>,
         former: Arc<FormerRules>,
         metrics: AlertMetrics,
     ) -> Self {
@@ -107,6 +113,7 @@ impl GroupAlerts {
             session,
             notices,
             gaps,
+            recordings,
             former,
             settings,
             metrics,
@@ -184,6 +191,16 @@ impl GroupAlerts {
             self.held.is_in_state = true;
         }
         Ok(())
+    }
+
+    /// Notes what the next result of a loaded rule is known to lack: other clusters than the `read` ones, and failed recording rules.
+    pub(crate) fn note_input(&self, index: usize, read: Option<ReadClusters>, eval_ms: TimestampMs) {
+        let Some(alerts) = self.find_rule(index).and_then(HeldRule::loaded) else { return };
+        let mut alerts = alerts.lock();
+        alerts.note_read_clusters(read);
+        if let Some(since_ms) = self.recordings.find_gap_start(&(self.group.lease(), index)) {
+            alerts.note_failed_recording(TimeRange::new(since_ms, eval_ms));
+        }
     }
 
     /// Applies the outcome of a rule's query, and commits the changes.
@@ -264,7 +281,7 @@ impl GroupAlerts {
             return Ok(0);
         }
         self.enter_state().await.map_err(commit_error)?;
-        self.report_ends(alerts).await.map_err(commit_error)?;
+        report_ends(&self.session, &self.settings, &self.group.name, alerts).await.map_err(commit_error)?;
         let change = if self.are_annotations_due(eval_ms) {
             alerts.lock().changes_and_annotations(id)
         } else {
@@ -300,35 +317,6 @@ impl GroupAlerts {
         let since_ms = (eval_ms - self.annotations_committed_ms).abs();
         since_ms >= self.settings.times.resend_delay_ms
             && self.session.state().leases.contains_key(NOTIFIER_LEASE)
-    }
-
-    /// Reports to the notifiers the end of alerts that the alert state is about to forget: afterwards their labels would be lost.
-    async fn report_ends(&self, alerts: &SharedAlerts) -> Result<(), SessionError> {
-        let at = TimestampMs::now();
-        let is_notifying = self.session.state().leases.contains_key(NOTIFIER_LEASE);
-        let ends: Vec<NotifiedAlert> = {
-            let alerts = alerts.lock();
-            // A running notifier already knows of an end that has been in the alert state.
-            let leaving = alerts
-                .leaving(at)
-                .into_iter()
-                .filter(|end| !is_notifying || !alerts.is_committed_as_resolved(&end.labels));
-            let source: Arc<str> = alerts.source().into();
-            let labels = self.external_labels();
-            leaving.map(|end| NotifiedAlert::from_rule(end, Arc::clone(&source), &labels, at)).collect()
-        };
-        if ends.is_empty() {
-            return Ok(());
-        }
-        // Without any notifier, old entries would pile up.
-        let prune = AlertmanagerCommand::Prune { at };
-        for command in std::iter::once(prune).chain(AlertmanagerCommand::put_alerts(ends)) {
-            if let (_, Err(reason)) = self.session.change_notifications(&command).await? {
-                let group = &self.group.name;
-                warn!(group, error = %reason, "cannot store resolved alerts for notifiers");
-            }
-        }
-        Ok(())
     }
 
     /// Returns the link to a rule's expression, for notifiers that read the alert state.
@@ -390,13 +378,42 @@ impl GroupAlerts {
         }
     }
 
-    fn external_labels(&self) -> BTreeMap<String, String> {
-        self.settings.labels_in(&self.session.state())
-    }
-
     fn external_url(&self) -> String {
         self.settings.url_in(&self.session.state())
     }
+}
+
+/// Reports to the notifiers the end of alerts that the alert state is about to forget: afterwards their labels would be lost.
+async fn report_ends(
+    session: &ClusterSession,
+    settings: &AlertSettings,
+    group: &str,
+    alerts: &SharedAlerts,
+) -> Result<(), SessionError> {
+    let at = TimestampMs::now();
+    let is_notifying = session.state().leases.contains_key(NOTIFIER_LEASE);
+    let ends: Vec<NotifiedAlert> = {
+        let alerts = alerts.lock();
+        // A running notifier already knows of an end that has been in the alert state.
+        let leaving = alerts
+            .leaving(at)
+            .into_iter()
+            .filter(|end| !is_notifying || !alerts.is_committed_as_resolved(&end.labels));
+        let source: Arc<str> = alerts.source().into();
+        let labels = settings.labels_in(&session.state());
+        leaving.map(|end| NotifiedAlert::from_rule(end, Arc::clone(&source), &labels, at)).collect()
+    };
+    if ends.is_empty() {
+        return Ok(());
+    }
+    // Without any notifier, old entries would pile up.
+    let prune = AlertmanagerCommand::Prune { at };
+    for command in std::iter::once(prune).chain(AlertmanagerCommand::put_alerts(ends)) {
+        if let (_, Err(reason)) = session.change_notifications(&command).await? {
+            warn!(group, error = %reason, "cannot store resolved alerts for notifiers");
+        }
+    }
+    Ok(())
 }
 
 /// Keeps the series with the lowest labels, so that each evaluation of a storm sees the same ones. Returns how many were removed.

@@ -27,7 +27,7 @@ pub struct RulerConfig {
     pub query_offset: Duration,
     /// The section `norn`, as it was last loaded.
     pub norn: Arc<NornConfig>,
-    /// How long one querier may take for one query before the next one is asked.
+    /// How long one query may take, however many queriers are asked.
     pub query_timeout: Duration,
     /// How old a missed evaluation of recording rules may be to be made up for; zero switches that off. Fixed while the process runs.
     pub catch_up_max_age: Duration,

@@ -14,6 +14,8 @@ use crate::peers::ask_others;
 
 /// About how long it takes to notice that the control group or a member is gone.
 const NOTICED_AFTER_MS: i64 = 8_000;
+/// If the clock gains this much between two looks, the machine was suspended. Its memberships need not have lapsed.
+const SUSPENSION_MS_MIN: i64 = 300_000;
 
 /// The latest gap; clones share it.
 #[derive(Clone, Debug)]
@@ -36,6 +38,16 @@ struct LatestGap {
     is_open: bool,
     /// When this ruler first reached the cluster.
     watched_since_ms: Option<TimestampMs>,
+    /// When it last looked.
+    looked_ms: Option<TimestampMs>,
+}
+
+impl LatestGap {
+    /// Returns the latest gap. An evaluation may be the first to see a suspension.
+    fn read(&self, now_ms: TimestampMs) -> Option<TimeRange> {
+        let suspended_ms = self.looked_ms.filter(|looked_ms| now_ms - *looked_ms >= SUSPENSION_MS_MIN);
+        suspended_ms.map(|start_ms| TimeRange::new(start_ms, now_ms)).or(self.range)
+    }
 }
 
 impl DataGaps {
@@ -47,6 +59,8 @@ impl DataGaps {
     pub(crate) fn note(&self, is_gap: bool, now_ms: TimestampMs) {
         let mut latest = self.seen.lock();
         latest.watched_since_ms.get_or_insert(now_ms);
+        latest.range = latest.read(now_ms);
+        latest.looked_ms = Some(now_ms);
         if is_gap {
             let start_ms = match latest.range {
                 Some(range) if latest.is_open => range.start,
@@ -84,7 +98,7 @@ impl DataGaps {
     /// Returns the latest gap, which may still grow.
     pub(crate) fn last(&self) -> Option<TimeRange> {
         let inherited = self.inherited.get().and_then(|others| others.last_gap);
-        let Some(seen) = self.seen.lock().range else { return inherited };
+        let Some(seen) = self.seen.lock().read(TimestampMs::now()) else { return inherited };
         match inherited {
             // A ruler that starts during an outage sees only its end.
             Some(inherited) if inherited.end >= seen.start => {
@@ -105,5 +119,21 @@ async fn ask_other_rulers(session: &ClusterSession) -> OtherRulers {
             .filter_map(|response| response.running_since_ms)
             .min()
             .map(TimestampMs),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspension_is_a_gap() {
+        let gaps = DataGaps::new();
+        let woken_ms = TimestampMs::now();
+        let slept_ms = woken_ms - SUSPENSION_MS_MIN;
+        gaps.note(false, slept_ms);
+        assert_eq!(gaps.last().map(|gap| gap.start), Some(slept_ms));
+        gaps.note(false, woken_ms);
+        assert_eq!(gaps.last(), Some(TimeRange::new(slept_ms, woken_ms)));
     }
 }

@@ -22,6 +22,7 @@ use crate::alert_copy::AlertStateCopy;
 use crate::alerting::{FormerRules, GroupAlerts};
 use crate::catch_up::{CatchUpPorts, GroupCatchUp};
 use crate::endings::GroupEndings;
+use crate::failed_recordings::FailedRecordings;
 use crate::gaps::DataGaps;
 use crate::group::{GroupEvaluator, WorkerState};
 use crate::late_input::{LateArrivals, LateInput};
@@ -50,6 +51,7 @@ pub(crate) struct WorkerPorts {
     pub(crate) metrics: RulerMetrics,
     pub(crate) senders: Arc<AlertSenders>,
     pub(crate) gaps: DataGaps,
+    pub(crate) recordings: Arc<FailedRecordings>,
     pub(crate) memory: Arc<MemoryPool>,
     pub(crate) tenants: access::FollowedTenants,
     pub(crate) configured: ConfiguredGroups,
@@ -317,6 +319,7 @@ impl GroupWorkers {
             context.clone(),
             notices,
             gaps.clone(),
+            Arc::clone(&self.ports.recordings),
             Arc::clone(former_rules),
             metrics.alerts.clone(),
         );

@@ -33,6 +33,8 @@ pub(crate) struct RuleInputs {
     pub(crate) ranges_ms: Vec<i64>,
     /// The metrics that its selectors name exactly.
     pub(crate) metrics: Vec<String>,
+    /// For each of those selectors, the other labels that it compares with `=`, and their values.
+    pub(crate) required_labels: Vec<Vec<(String, String)>>,
     pub(crate) needed: NeededMetrics,
 }
 
@@ -75,6 +77,7 @@ impl<'a> ParsedRule<'a> {
             is_heartbeat: matches!(rule, RuleConfig::Alerting(_)) && expr.selectors().next().is_none(),
             ranges_ms: ranges.filter_map(|range| range.resolve(0, 0).ok()).collect(),
             metrics: expr.selectors().filter_map(find_exact_name).collect(),
+            required_labels: expr.selectors().filter_map(list_required_labels).collect(),
             needed: NeededMetrics::from_expr(&expr),
         };
         let reads_any_metric = inputs.metrics.len() < expr.selectors().count()
@@ -126,6 +129,14 @@ pub(crate) fn find_exact_name(selector: &[Matcher]) -> Option<String> {
     let name =
         selector.iter().find(|matcher| &*matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal)?;
     Some(name.value.to_string())
+}
+
+/// Returns the labels that a selector compares with `=`; `None` if it names no metric exactly.
+fn list_required_labels(selector: &[Matcher]) -> Option<Vec<(String, String)>> {
+    find_exact_name(selector)?;
+    let required =
+        selector.iter().filter(|matcher| &*matcher.name != METRIC_NAME && matcher.op == MatchOp::Equal);
+    Some(required.map(|matcher| (matcher.name.to_string(), matcher.value.to_string())).collect())
 }
 
 /// `info()` reads series that no selector names.

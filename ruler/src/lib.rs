@@ -16,6 +16,7 @@
 //! Begin reading at `worker`, and go on to `group` and `alerting`.
 //!
 //! Beside the groups, `checks` notices rules that stall or fail and gaps in the data (`gaps`), and `outage` sends Norn's alarms.
+//! `failed_recordings` finds the alerts whose recorded input is missing. What a gap means for an alert is decided in the crate `alerts`.
 //! [`RuleTester`] runs the same steps over samples in memory, for tests of rules. [`BackfillRule`] lends them to `norn backfill`.
 //!
 //! Invariants: nothing is written without a live membership that holds the lease; a rule whose query fails, or whose
@@ -34,6 +35,7 @@ mod endings;
 mod error;
 mod expand;
 mod expression;
+mod failed_recordings;
 mod gaps;
 mod group;
 mod groups;

@@ -6,7 +6,7 @@ use cluster::{ClusterMember, MemberRole};
 use futures::future::join_all;
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::rules::rules_client::RulesClient;
-use proto::rules::{GroupsRequest, GroupsResponse};
+use proto::rules::{GroupsRequest, GroupsResponse, RecordingOutcome};
 use session::ClusterSession;
 
 /// How long another ruler may take to answer.
@@ -14,19 +14,29 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the responses of those that answer in time.
 pub(crate) async fn ask_others(session: &ClusterSession) -> Vec<GroupsResponse> {
+    ask_all(session, GroupsRequest { without_alerts: true, ..GroupsRequest::default() }).await
+}
+
+/// Returns what those that answer in time know about failed recording rules. Releases before 0.8.0 know nothing.
+pub(crate) async fn ask_for_recordings(session: &ClusterSession) -> Vec<RecordingOutcome> {
+    let request = GroupsRequest { without_alerts: true, alert_limit: None, only_recordings: true };
+    ask_all(session, request).await.into_iter().flat_map(|response| response.recordings).collect()
+}
+
+async fn ask_all(session: &ClusterSession, request: GroupsRequest) -> Vec<GroupsResponse> {
     let state = session.state();
     let others = state.live(MemberRole::Ruler).filter(|ruler| ruler.name != session.config().name);
-    let calls: Vec<_> = others.map(|ruler| ask(session, ruler)).collect();
+    let calls: Vec<_> = others.map(|ruler| ask(session, ruler, request)).collect();
     join_all(calls).await.into_iter().flatten().collect()
 }
 
-async fn ask(session: &ClusterSession, ruler: &ClusterMember) -> Option<GroupsResponse> {
+async fn ask(
+    session: &ClusterSession,
+    ruler: &ClusterMember,
+    request: GroupsRequest,
+) -> Option<GroupsResponse> {
     let channel = session.connector().channel(&ruler.grpc_address).ok()?;
     let mut client = RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let response = tokio::time::timeout(
-        PEER_TIMEOUT,
-        client.groups(GroupsRequest { without_alerts: true, alert_limit: None }),
-    )
-    .await;
+    let response = tokio::time::timeout(PEER_TIMEOUT, client.groups(request)).await;
     Some(response.ok()?.ok()?.into_inner())
 }

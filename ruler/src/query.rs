@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::NamespaceOwner;
+use alerts::ReadClusters;
 use cluster::{ClusterLevel, MemberRole, rendezvous};
-use config::rules::{PartialResponse, RuleReads, RuleScope};
+use config::rules::{PartialResponse, RuleConfig, RuleReads, RuleScope};
 use model::varint::ByteCursor;
 use model::{ErrorKind, FloatHistogram, LabelSet, SampleValue, TimeRange, TimestampMs};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
@@ -15,10 +16,11 @@ use proto::query::catch_up_client::CatchUpClient;
 use proto::query::query_client::QueryClient;
 use proto::query::rule_metrics_client::RuleMetricsClient;
 use proto::query::{
-    InputRequest, InputResponse, InstantRequest, InstantResponse, MissingMetrics, MissingRequest,
-    NamedMetrics, RuleScope as WireScope, RuleTenant, StoredRequest,
+    ContinuingRule, InputRequest, InputResponse, InstantRequest, InstantResponse, MissingMetrics,
+    MissingRequest, NamedMetrics, RuleScope as WireScope, RuleTenant, StoredRequest,
 };
 use session::{ClusterSession, PeerPath};
+use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Response, Status};
 use tracing::warn;
 
@@ -31,6 +33,14 @@ use crate::schedule::evaluation_span;
 pub(crate) struct QuerySample<V = SampleValue> {
     pub(crate) labels: LabelSet,
     pub(crate) value: V,
+}
+
+/// What a querier says about a result.
+#[derive(Default)]
+pub(crate) struct ResultNotes {
+    pub(crate) warnings: Vec<String>,
+    /// The clusters that the result of an alerting rule covers, if it lacks others.
+    pub(crate) read_clusters: Option<ReadClusters>,
 }
 
 /// Answers the queries of rules and of their templates.
@@ -54,6 +64,7 @@ impl RuleQueries for LiveQueriers {
 #[derive(Clone)]
 pub(crate) struct LiveQueriers {
     pub(crate) session: Arc<ClusterSession>,
+    /// For all queriers together.
     pub(crate) timeout: Duration,
     /// Spreads groups over queriers: each has its own order of preference.
     pub(crate) key: String,
@@ -72,16 +83,32 @@ impl LiveQueriers {
         query: &str,
         time_ms: TimestampMs,
     ) -> Result<Vec<QuerySample>, RulerError> {
-        Ok(self.evaluate(query, time_ms).await?.0)
+        Ok(self.request_result(query, time_ms, None).await?.0)
     }
 
-    /// As [`Self::instant`], and also returns the warnings.
-    #[tracing::instrument(target = "spans", name = "rule query", skip(self, time_ms))]
+    /// As [`Self::instant`], for the expression of a rule. An alerting rule may go on without clusters that are away.
     pub(crate) async fn evaluate(
+        &self,
+        rule: &RuleConfig,
+        time_ms: TimestampMs,
+    ) -> Result<(Vec<QuerySample>, ResultNotes), RulerError> {
+        let continuing = match rule {
+            RuleConfig::Alerting(rule) if self.reads.partial_response != Some(PartialResponse::Abort) => {
+                Some(ContinuingRule { label_names: rule.labels.keys().cloned().collect() })
+            }
+            // A sum over the partial results of a recording rule would be wrong.
+            RuleConfig::Alerting(_) | RuleConfig::Recording(_) => None,
+        };
+        self.request_result(rule.expr(), time_ms, continuing).await
+    }
+
+    #[tracing::instrument(target = "spans", name = "rule query", skip(self, time_ms, continuing))]
+    async fn request_result(
         &self,
         query: &str,
         time_ms: TimestampMs,
-    ) -> Result<(Vec<QuerySample>, Vec<String>), RulerError> {
+        continuing: Option<ContinuingRule>,
+    ) -> Result<(Vec<QuerySample>, ResultNotes), RulerError> {
         let request = &InstantRequest {
             group: self.key.clone(),
             query: query.to_owned(),
@@ -89,6 +116,7 @@ impl LiveQueriers {
             scope: self.scope().into(),
             partial_response: self.reads.partial_response == Some(PartialResponse::Warn),
             tenant: self.tenant()?,
+            continuing,
         };
         let answer = self.ask_in_turn(query, |channel| async move {
             QueryClient::new(channel)
@@ -96,9 +124,12 @@ impl LiveQueriers {
                 .instant(request.clone())
                 .await
         });
-        let (address, response) = answer.await?;
-        let warnings = response.warnings.clone();
-        Ok((decode_response(&address, response)?, warnings))
+        let (address, mut response) = answer.await?;
+        let read_clusters = response.read_clusters.take();
+        let read_clusters = read_clusters
+            .map(|read| ReadClusters { label: read.label, values: read.values.into_iter().collect() });
+        let notes = ResultNotes { warnings: response.warnings.clone(), read_clusters };
+        Ok((decode_response(&address, response)?, notes))
     }
 
     /// Returns for each rule which of its metrics have no series now.
@@ -172,8 +203,10 @@ impl LiveQueriers {
     ) -> Result<(String, T), RulerError> {
         let mut last_error =
             RulerError::Query { kind: ErrorKind::Unavailable, message: "no querier is live".to_owned() };
+        // A query that is too slow is so on every querier, and its whole group waits for it.
+        let deadline = Instant::now() + self.timeout;
         for address in self.preferred_addresses() {
-            let status = match self.ask_one(&address, &call).await {
+            let status = match self.ask_one(&address, deadline, &call).await {
                 Ok(response) => return Ok((address, response.into_inner())),
                 // During an upgrade, another querier may know the method, or this one will soon.
                 Err(status) if status.code() == Code::Unimplemented => {
@@ -187,8 +220,11 @@ impl LiveQueriers {
             if !row_of(kind).retry {
                 return Err(RulerError::Query { kind, message: status.message().to_owned() });
             }
-            warn!(address, query, error = status.message(), "querier not responding; trying the next one");
             last_error = RulerError::Query { kind, message };
+            if Instant::now() >= deadline {
+                break;
+            }
+            warn!(address, query, error = status.message(), "querier not responding; trying the next one");
         }
         Err(last_error)
     }
@@ -225,6 +261,7 @@ impl LiveQueriers {
     async fn ask_one<T, F: Future<Output = Result<T, Status>>>(
         &self,
         address: &str,
+        deadline: Instant,
         call: &impl Fn(Channel) -> F,
     ) -> Result<T, Status> {
         let paths = self.session.paths();
@@ -238,7 +275,7 @@ impl LiveQueriers {
                 () = paths.replaced(&path) => call(self.open(&paths.to(address))?).await,
             }
         };
-        let Ok(response) = tokio::time::timeout(self.timeout, call).await else {
+        let Ok(response) = timeout_at(deadline, call).await else {
             return Err(Status::deadline_exceeded("no answer in time"));
         };
         if response.as_ref().is_err_and(is_unreachable) {

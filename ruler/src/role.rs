@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 use tracing::warn;
 
-use crate::alerting::FormerRules;
+use crate::alerting::{FormerRules, retire_abandoned_groups};
 use crate::catch_up::CatchUpPorts;
 use crate::gaps::DataGaps;
 use crate::groups::{GroupWorkers, WorkerPorts};
@@ -111,6 +111,7 @@ impl RulerRole {
             metrics,
             senders: Arc::clone(&senders),
             gaps: gaps.clone(),
+            recordings: Arc::default(),
             memory,
             tenants: sources.tenants.clone(),
             former_rules: Arc::new(FormerRules::new(configured.clone(), Arc::clone(&alert_state), gaps)),
@@ -162,6 +163,15 @@ impl RulerRole {
         let shutdown = self.context.shutdown();
         self.context.spawn("wait for scrapers", async move {
             shutdown.run_until_cancelled(groups.ports.scraper_wait.run(&groups.ports.session)).await;
+            Ok::<(), RulerError>(())
+        });
+        let groups = Arc::clone(&self.groups);
+        let shutdown = self.context.shutdown();
+        self.context.spawn("holds and ends of alerts", async move {
+            let recordings = groups.ports.recordings.follow(&groups);
+            shutdown
+                .run_until_cancelled(futures::future::join(recordings, retire_abandoned_groups(&groups)))
+                .await;
             Ok::<(), RulerError>(())
         });
         if self.sources.includes_uploads {

@@ -30,6 +30,10 @@ pub(crate) struct RulesService {
 impl Rules for RulesService {
     async fn groups(&self, request: Request<GroupsRequest>) -> Result<Response<GroupsResponse>, Status> {
         let request = request.into_inner();
+        if request.only_recordings {
+            let recordings = self.groups.ports.recordings.list_outcomes();
+            return Ok(Response::new(GroupsResponse { recordings, ..GroupsResponse::default() }));
+        }
         let url = self.groups.alert_settings().url_in(&self.groups.ports.session.state());
         let groups = self.groups.status();
         let mut reservation = self.groups.ports.memory.query(u64::MAX).empty();
@@ -40,7 +44,7 @@ impl Rules for RulesService {
         let last_gap =
             self.groups.ports.gaps.last().map(|gap| DataGap { start_ms: gap.start.0, end_ms: gap.end.0 });
         let running_since_ms = Some(self.groups.ports.gaps.running_since_ms().0);
-        Ok(Response::new(GroupsResponse { groups, last_gap, running_since_ms }))
+        Ok(Response::new(GroupsResponse { groups, last_gap, running_since_ms, recordings: Vec::new() }))
     }
 
     async fn defaults(&self, _request: Request<DefaultsRequest>) -> Result<Response<GroupDefaults>, Status> {

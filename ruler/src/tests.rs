@@ -5,6 +5,7 @@ mod alerts;
 mod catch_up;
 mod clock;
 mod evaluation;
+mod holds;
 mod loading;
 mod ownership;
 mod runs;

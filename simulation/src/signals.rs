@@ -56,7 +56,7 @@ impl Query for SignalService {
         };
         let there = (0..SIGNALS).filter(|signal| is_there(self.seed, *signal, time_ms));
         let samples = there.map(sample).collect();
-        Ok(Response::new(InstantResponse { samples, warnings: Vec::new() }))
+        Ok(Response::new(InstantResponse { samples, ..InstantResponse::default() }))
     }
 
     async fn reach(&self, _: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {

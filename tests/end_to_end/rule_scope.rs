@@ -272,3 +272,49 @@ async fn an_upgraded_cluster_keeps_global_rules_and_says_so_until_the_scope_is_s
     recorded(&api, "all:cores", 10.0).await;
     assert_eq!(warnings().await, "null");
 }
+
+#[tokio::test]
+async fn alerts_of_other_clusters_go_on_while_one_is_away() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut us, far) = start_cluster(dir.path(), "us", "").await;
+    write(&us, "load", now_ms(), 100.0).await;
+    let alert = |name: &str, expr: &str| serde_json::json!({"alert": name, "expr": expr});
+    let renamed = serde_json::json!({"alert": "Renamed", "expr": "load > 50", "labels": {"cluster": "eu"}});
+    let rules = serde_json::json!({"groups": [
+        {"name": "a", "scope": "all", "rules": [alert("Unset", "load > 50"), alert("Sum", "sum(load) > 50"), renamed]},
+        {"name": "b", "scope": "all", "partial_response_strategy": "abort", "rules": [alert("Abort", "load > 50")]},
+        {"name": "c", "scope": "all", "partial_response_strategy": "warn", "rules": [alert("Warn", "load > 50")]},
+    ]});
+    let global = format!("{{clusters: [{{name: us, addresses: ['{far}']}}]}}");
+    let eu = start_eu(dir.path(), &rules.to_string(), &global).await;
+    let wait_for = async |expected: &str| {
+        until(expected, async || {
+            let data = eu.api().data("/api/v1/rules", &[("clusters", "eu")]).await?;
+            let groups = data["groups"].as_array().ok_or("no groups")?;
+            let rules = groups.iter().flat_map(|group| group["rules"].as_array().expect("rules"));
+            let found: Vec<String> = rules.map(describe_alerting_rule).collect();
+            if found.join("; ") == expected { Ok(()) } else { Err(format!("{found:?} in {data}")) }
+        })
+        .await;
+    };
+    wait_for("Unset ok us; Sum ok -; Renamed ok eu; Abort ok us; Warn ok us").await;
+
+    us.kill();
+    wait_for("Unset without us; Sum err -; Renamed err eu; Abort err us; Warn without us").await;
+    write(&eu, "load", now_ms(), 100.0).await;
+    wait_for("Unset without eu,us; Sum err -; Renamed err eu; Abort err us; Warn without eu,us").await;
+    write(&eu, "load", now_ms(), 1.0).await;
+    wait_for("Unset without us; Sum err -; Renamed err eu; Abort err us; Warn without us").await;
+}
+
+/// Returns a rule's name, its health or that it goes on without `us`, and the clusters of its alerts.
+fn describe_alerting_rule(rule: &Value) -> String {
+    let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
+    let goes_on =
+        rule["health"] == "ok" && rule["warnings"].to_string().contains(r#"cluster \"us\" is away"#);
+    let health = if goes_on { "without".to_owned() } else { text(&rule["health"]) };
+    let alerts = rule["alerts"].as_array().into_iter().flatten();
+    let mut clusters: Vec<String> = alerts.map(|alert| text(&alert["labels"]["cluster"])).collect();
+    clusters.sort();
+    format!("{} {health} {}", text(&rule["name"]), clusters.join(","))
+}

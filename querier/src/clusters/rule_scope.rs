@@ -34,10 +34,9 @@ impl RuleViews<'_> {
     pub(crate) fn lists_all_series(&self) -> bool {
         self.clusters.remote_reads.is_empty()
     }
-}
 
-impl ViewSource for RuleViews<'_> {
-    fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
+    /// Returns the rule's view, without the other clusters that have these ids.
+    pub(super) fn view_without(&self, context: &QueryContext, uuids: &[String]) -> Arc<dyn Queryable> {
         let all = self.clusters;
         let Some(own) = all.own.as_ref().filter(|_| all.reads_others()) else { return all.view(context) };
         let completeness = if self.is_partial { Completeness::Partial } else { Completeness::Exact };
@@ -47,7 +46,17 @@ impl ViewSource for RuleViews<'_> {
         if let Some(source) = &mut chosen.own {
             source.view = own.views.pin_view(Completeness::Exact, context.admission());
         }
+        for remote in &mut chosen.remotes {
+            remote.clusters.retain(|known| !uuids.contains(&known.uuid));
+        }
+        chosen.remotes.retain(|remote| !remote.clusters.is_empty());
         all.with_other_systems(chosen, &scope, context.admission())
+    }
+}
+
+impl ViewSource for RuleViews<'_> {
+    fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
+        self.view_without(context, &[])
     }
 
     /// Returns the external labels if the rule reads only the own cluster, else none. Such a rule was written for Prometheus, where

@@ -5,7 +5,7 @@ use std::sync::{Arc, Once};
 use access::{Caller, FollowedTenants};
 use api::{Completeness, Queries, QueryOrigin, QueryRequest, ReadScope, Steps};
 use model::{ErrorKind, TenantScope, TimestampMs};
-use promql::{QueryValue, VectorSample};
+use promql::{QueryResult, QueryValue, VectorSample};
 use proto::error::status;
 use proto::query::query_server::Query;
 use proto::query::{
@@ -15,7 +15,8 @@ use session::ClusterSession;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
-use crate::clusters::{ClusterSet, RuleViews};
+use crate::clusters::{AbsentClusters, ClusterSet, RuleViews};
+use crate::sources::PARTIAL_RESULT;
 
 /// Answers instant queries with all samples of the own cluster or not at all: a rule must not record a partial result.
 pub(crate) struct InstantService {
@@ -45,9 +46,18 @@ impl Query for InstantService {
         let scope = ReadScope { origin: Arc::new(origin), ..ReadScope::new(caller, Completeness::Exact) };
         let query_request =
             QueryRequest { text: &request.query, steps: Steps::instant(TimestampMs(request.time_ms)) };
-        let result = self.queries.run_rule(query_request, scope, &views).await;
+        let mut result = self.queries.run_rule(query_request, scope.clone(), &views).await;
+        let is_incomplete = match &result {
+            Ok(result) => result.warnings.iter().any(|warning| warning.contains(PARTIAL_RESULT)),
+            Err(error) => error.kind() == ErrorKind::Unavailable,
+        };
+        let continuing = request.continuing.as_ref().filter(|_| is_incomplete);
+        let absent = continuing.and_then(|rule| AbsentClusters::find(&views, &rule.label_names));
+        if let Some(absent) = absent.as_ref().filter(|_| result.is_err()) {
+            result = self.queries.run_rule(query_request, scope, absent).await;
+        }
         let result = result.map_err(|error| status(error.kind(), error.to_string()))?;
-        Ok(Response::new(InstantResponse { samples: samples(result.value)?, warnings: result.warnings }))
+        Ok(Response::new(build_response(result, absent)?))
     }
 
     async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {
@@ -70,6 +80,24 @@ pub(super) fn caller(tenant: Option<RuleTenant>, tenants: &FollowedTenants) -> R
     let scope = TenantScope::from_values(&label, values.into_iter().collect())
         .ok_or_else(|| status(ErrorKind::Invalid, "the rule's tenant has no values"))?;
     Ok(Caller::for_rule(&name, scope, tenants.as_deref()))
+}
+
+#[allow(clippy::result_large_err, reason = "tonic's own error type")]
+fn build_response(
+    result: QueryResult,
+    absent: Option<AbsentClusters<'_>>,
+) -> Result<InstantResponse, Status> {
+    let QueryResult { mut value, mut warnings, .. } = result;
+    let mut read_clusters = None;
+    if let Some(absent) = absent {
+        if let QueryValue::Vector(samples) = &mut value {
+            samples.retain(|sample| !absent.may_affect(&sample.labels));
+        }
+        let (read, reasons) = absent.describe();
+        read_clusters = Some(read);
+        warnings.extend(reasons);
+    }
+    Ok(InstantResponse { samples: samples(value)?, warnings, read_clusters })
 }
 
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]

@@ -40,8 +40,11 @@ impl RulersPort {
         ruler: &ClusterMember,
         alerts: AlertList,
     ) -> Result<(GroupsResponse, MemoryReservation), ReportError> {
-        let request =
-            GroupsRequest { without_alerts: alerts == AlertList::LeftOut, alert_limit: alerts.limit() };
+        let request = GroupsRequest {
+            without_alerts: alerts == AlertList::LeftOut,
+            alert_limit: alerts.limit(),
+            only_recordings: false,
+        };
         await_list(self.client(ruler)?.groups(request), self.memory.query(u64::MAX)).await
     }
 

@@ -23,13 +23,13 @@ use tracing::warn;
 
 use super::held_rule::{RuleState, StoredRule, load_in_parts, split_into_parts};
 use super::namesakes::{FORMER_NAMESAKES_MAX, list_alerting, list_ids, make_id, match_stored_ids};
-use super::{GroupAlerts, HeldAlerts, SharedAlerts, commit_error};
-use crate::RulerError;
+use super::{GroupAlerts, HeldAlerts, SharedAlerts, commit_error, report_ends};
 use crate::alert_copy::AlertStateCopy;
 use crate::expression::RuleExpression;
 use crate::gaps::DataGaps;
 use crate::group::memory::TextMemory;
 use crate::load::{ConfiguredGroups, LoadedGroup};
+use crate::{AlertSettings, RulerError};
 
 /// How long one copy serves further rules, unless the rules change: all groups have their first evaluation within about this time.
 const READ_REUSED_FOR: Duration = Duration::from_secs(60);
@@ -375,12 +375,22 @@ impl GroupAlerts {
         {
             return Ok(());
         }
-        for rule in state.rules().values() {
-            for mut part in load_in_parts(rule) {
-                part.clear();
-                self.report_ends(&Arc::new(Mutex::new(part))).await?;
-            }
-        }
-        self.session.change_alerts(&AlertCommand::Drop { right }).await
+        drop_group(&self.session, &self.settings, right, &state).await
     }
+}
+
+/// Removes a group that was taken from the alert state, and reports the ends of its alerts.
+pub(super) async fn drop_group(
+    session: &ClusterSession,
+    settings: &AlertSettings,
+    right: GroupRight,
+    state: &GroupAlertState,
+) -> Result<(), SessionError> {
+    for rule in state.rules().values() {
+        for mut part in load_in_parts(rule) {
+            part.clear();
+            report_ends(session, settings, &right.group, &Arc::new(Mutex::new(part))).await?;
+        }
+    }
+    session.change_alerts(&AlertCommand::Drop { right }).await
 }

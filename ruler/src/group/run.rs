@@ -24,7 +24,7 @@ use super::GroupEvaluator;
 use super::memory::{TextMemory, estimate_bytes};
 use crate::RulerError;
 use crate::load::LoadedGroup;
-use crate::query::{LiveQueriers, QuerySample};
+use crate::query::{LiveQueriers, QuerySample, ResultNotes};
 use crate::recorder::{RuleSeries, append};
 
 /// How many queries of one group run at once.
@@ -55,7 +55,7 @@ struct RuleProgress {
     duration: Duration,
     /// The error of an alerting rule with too many alerts, which runs to its end nevertheless.
     overflow: Option<RulerError>,
-    warnings: Vec<String>,
+    notes: ResultNotes,
 }
 
 /// The series of one rule that are still to be stored.
@@ -137,6 +137,7 @@ impl GroupEvaluator {
         let series = match &group.rules[index] {
             RuleConfig::Recording(rule) => self.recorder.name_results(rule, result?).await?,
             RuleConfig::Alerting(rule) => {
+                self.alerts.note_input(index, progress.notes.read_clusters.take(), eval_ms);
                 let (series, overflow) =
                     self.evaluate_alerts((index, rule), result, eval_ms, membership).await?;
                 progress.overflow = overflow;
@@ -238,7 +239,7 @@ impl GroupEvaluator {
     /// Updates the metrics and the status of a rule; `result` has the number of its series.
     fn finish_rule(
         &self,
-        RuleProgress { index, began_ms, duration, overflow, warnings }: RuleProgress,
+        RuleProgress { index, began_ms, duration, overflow, notes }: RuleProgress,
         result: Result<usize, RulerError>,
         eval_ms: TimestampMs,
         totals: &mut EvaluationTotals,
@@ -248,9 +249,10 @@ impl GroupEvaluator {
             Ok(series) | Err(RulerError::SeriesRefused { series, .. }) => totals.samples += series,
             Err(_) => totals.failed.push(index),
         }
-        let is_recording = matches!(self.group.rules[index], RuleConfig::Recording(_));
-        if is_recording && result.as_ref().is_err_and(RulerError::is_temporary) {
-            totals.missed.insert(index);
+        if matches!(self.group.rules[index], RuleConfig::Recording(_)) {
+            let is_missed = result.as_ref().is_err_and(RulerError::is_temporary);
+            totals.missed.extend(is_missed.then_some(index));
+            self.alerts.recordings.note((self.group.lease(), index), eval_ms, is_missed);
         }
         let result = overflow.map_or(result, Err);
         self.metrics.evaluations.inc();
@@ -263,7 +265,7 @@ impl GroupEvaluator {
             let rule = self.group.rules[index].name();
             warn!(file, group, rule, eval_ms = eval_ms.0, error, "evaluating a rule failed");
         }
-        self.status.note_warnings(index, &warnings);
+        self.status.note_warnings(index, &notes.warnings);
         self.status.note_rule(
             index,
             began_ms,
@@ -288,10 +290,10 @@ async fn query_rule(
 ) -> (RuleProgress, Result<Vec<QuerySample>, RulerError>) {
     let began = Instant::now();
     let began_ms = TimestampMs::now();
-    let (result, warnings) =
-        match queriers.evaluate(group.rules[index].expr(), eval_ms - group.query_offset_ms).await {
-            Ok((samples, warnings)) => (Ok(samples), warnings),
-            Err(error) => (Err(error), Vec::new()),
-        };
-    (RuleProgress { index, began_ms, duration: began.elapsed(), overflow: None, warnings }, result)
+    let (result, notes) = match queriers.evaluate(&group.rules[index], eval_ms - group.query_offset_ms).await
+    {
+        Ok((samples, notes)) => (Ok(samples), notes),
+        Err(error) => (Err(error), ResultNotes::default()),
+    };
+    (RuleProgress { index, began_ms, duration: began.elapsed(), overflow: None, notes }, result)
 }

@@ -68,7 +68,7 @@ impl Query for HangingQuerier {
         if request.get_ref().query == "endless" {
             std::future::pending::<()>().await;
         }
-        Ok(Response::new(InstantResponse { samples: vec![Sample::default()], warnings: Vec::new() }))
+        Ok(Response::new(InstantResponse { samples: vec![Sample::default()], ..InstantResponse::default() }))
     }
 
     async fn reach(&self, _: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {

@@ -76,7 +76,7 @@ impl Query for TestQuerier {
             ..Sample::default()
         };
         let samples = (self.script)(&query, time_ms)?.into_iter().map(sample).collect();
-        Ok(Response::new(InstantResponse { samples, warnings: Vec::new() }))
+        Ok(Response::new(InstantResponse { samples, ..InstantResponse::default() }))
     }
 
     async fn reach(&self, _: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {
@@ -164,6 +164,8 @@ pub(super) struct RulerBench {
     pub(super) appender: Option<Arc<dyn Appender>>,
     pub(super) late_appender: Option<Arc<dyn Appender>>,
     pub(super) memory: Arc<storage::MemoryPool>,
+    /// Whether the rulers that start from now on answer other rulers.
+    pub(super) connects_rulers: bool,
     connector: Connector,
     pub(super) control: MemControl,
     sender: mpsc::UnboundedSender<RulerEvent>,
@@ -201,6 +203,7 @@ impl RulerBench {
             appender: None,
             late_appender: None,
             memory: storage::MemoryPool::new(u64::MAX),
+            connects_rulers: false,
             connector,
             control,
             sender,
@@ -300,7 +303,7 @@ impl RulerBench {
             role: MemberRole::Ruler,
             name: name.into(),
             zone: String::new(),
-            grpc_address: String::new(),
+            grpc_address: if self.connects_rulers { format!("{name}.test:1") } else { String::new() },
             http_address: String::new(),
             disk_id: None,
             claimed: None,
@@ -335,6 +338,9 @@ impl RulerBench {
     pub(super) async fn start(&self, name: &'static str) -> (ServiceContext, RulerRole) {
         let context = ServiceContext::new("ruler");
         let ruler = self.build(name, &context).await.expect("valid rules");
+        if let Some(routes) = ruler.grpc_routes().filter(|_| self.connects_rulers) {
+            self.connector.serve_in_process(&format!("{name}.test:1"), routes);
+        }
         ruler.start();
         (context, ruler)
     }

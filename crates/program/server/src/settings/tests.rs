@@ -232,7 +232,6 @@ fn documented_defaults_are_in_force() {
         "global.thanos[].dedup",
         "operator.alertmanager_config_matcher_strategy",
         "operator.service_discovery_role",
-        "rules.partial_response_strategy",
     ];
     let documented = include_str!("../../../../../docs/configuration.md").lines().filter_map(|line| {
         let (key, rest) = line.strip_prefix("| `norn.")?.split_once("` | `")?;

@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use storage::SeriesPartition;
 
-use super::mark::{NodeClass, is_per_series};
+use super::mark::{NodeClass, classes, is_per_series};
 use crate::ast::{
     AggregateExpr, AggregateOp, BinaryExpr, Expr, MatchCardinality, NodeId, NodeKind, ValueType,
 };
+use crate::engine::EngineConfig;
 use crate::function::{FunctionKind, FunctionSpec};
 
 /// Maximum number of labels considered: one bit each.
@@ -62,6 +63,13 @@ impl ClusterKeys {
     fn tell_apart(&self, mask: Mask) -> bool {
         self.pairs.iter().all(|pair| pair & mask != 0)
     }
+}
+
+/// Returns whether each series of a query's result has a label unchanged, and depends only on series with its value of that label.
+/// In doubt it says no.
+pub fn is_separable_by(expr: &Expr, label: &str, config: &EngineConfig) -> bool {
+    let keys = ClusterKeys { names: vec![label.to_owned()], pairs: BTreeSet::from([1]) };
+    kept(expr, &keys, &classes(expr, config))[expr.root().index()].is_some()
 }
 
 /// Returns for each node which labels its rows keep, where those distinguish clusters. `classes` says which nodes need
@@ -218,9 +226,7 @@ impl NodeMasks<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::EngineConfig;
     use crate::parser::{ParserOptions, parse_with};
-    use crate::pushdown::mark::classes;
 
     /// Clusters that differ in `cluster`, two of which are in one `region`.
     fn keys() -> ClusterKeys {
@@ -273,6 +279,7 @@ mod tests {
             let expr = parse_with(query, config.parser).expect(query);
             let kept = kept(&expr, &keys(), &classes(&expr, &config));
             assert_eq!(kept.last().copied().flatten().is_some(), expected, "{query}");
+            assert_eq!(is_separable_by(&expr, "cluster", &config), expected, "{query}");
         }
     }
 }

@@ -1,0 +1,161 @@
+//! Lets an alerting rule go on without the clusters that are away.
+//!
+//! That is right only if one label tells their series from those of the other clusters, and each series of the result depends on one
+//! value of that label alone. The ruler then leaves the alerts of the absent clusters as they are. In doubt, the rule fails.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::{QueryContext, ViewSource};
+use model::labels::quote;
+use model::{LabelSet, Matcher};
+use promql::{EngineConfig, Expr};
+use proto::query::ReadClusters;
+use storage::Queryable;
+
+use super::RuleViews;
+use crate::sources::KnownCluster;
+
+/// The clusters that a rule goes on without, and the views of the others.
+pub(crate) struct AbsentClusters<'a> {
+    rule: &'a RuleViews<'a>,
+    uuids: Vec<String>,
+    /// Each cluster's name, with the reason why it is away.
+    reasons: Vec<String>,
+    division: LabelDivision,
+}
+
+/// How one label divides the series of a query between absent clusters and the others.
+#[derive(Debug, PartialEq, Eq)]
+struct LabelDivision {
+    label: String,
+    absent_values: BTreeSet<String>,
+    /// The values that only the other clusters have.
+    read_values: BTreeSet<String>,
+}
+
+impl<'a> AbsentClusters<'a> {
+    /// Returns the clusters that are known to be away, if the rule can go on without them. The rule sets the labels in `overwritten`.
+    pub(crate) fn find(rule: &'a RuleViews<'a>, overwritten: &[String]) -> Option<Self> {
+        let names = rule.list_clusters();
+        let (own, remotes) = rule.clusters.parties();
+        let mut read: Vec<&KnownCluster> = own.iter().collect();
+        let mut absent = Vec::new();
+        let mut reasons = Vec::new();
+        for remote in &remotes {
+            for known in
+                remote.clusters.iter().filter(|known| names.is_empty() || names.contains(&known.uuid))
+            {
+                let Some(reason) = remote.explain_absence(known) else {
+                    read.push(known);
+                    continue;
+                };
+                let name = quote(known.external.get("cluster").unwrap_or(&known.name));
+                reasons.push(format!("cluster {name} is away, so its alerts stay as they are: {reason}"));
+                absent.push(known);
+            }
+        }
+        let config = rule.clusters.engine.config();
+        let expr = promql::parse_with(rule.query, config.parser).ok()?;
+        let mut labels = absent.first()?.external.keys().filter(|label| !overwritten.contains(label));
+        let division = labels.find_map(|label| divide(&expr, config, label, &absent, &read))?;
+        Some(Self { rule, uuids: absent.iter().map(|known| known.uuid.clone()).collect(), reasons, division })
+    }
+
+    /// Returns whether a series of the result may lack input from an absent cluster.
+    pub(crate) fn may_affect(&self, series: &LabelSet) -> bool {
+        self.division.absent_values.contains(series.get(&self.division.label))
+    }
+
+    /// Returns what the result covers, and a warning for each absent cluster.
+    pub(crate) fn describe(self) -> (ReadClusters, Vec<String>) {
+        let LabelDivision { label, read_values, .. } = self.division;
+        (ReadClusters { label, values: read_values.into_iter().collect() }, self.reasons)
+    }
+}
+
+impl ViewSource for AbsentClusters<'_> {
+    fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
+        self.rule.view_without(context, &self.uuids)
+    }
+
+    fn reads_other_systems(&self) -> bool {
+        self.rule.reads_other_systems()
+    }
+}
+
+/// Returns how a label divides the series of a query; `None` if the absent clusters may matter to the results of another.
+fn divide(
+    expr: &Expr,
+    config: &EngineConfig,
+    label: &str,
+    absent: &[&KnownCluster],
+    read: &[&KnownCluster],
+) -> Option<LabelDivision> {
+    if !promql::is_separable_by(expr, label, config) {
+        return None;
+    }
+    let mut absent_values = BTreeSet::new();
+    for known in absent {
+        absent_values.insert(known.external.get(label)?.clone());
+        absent_values.extend(list_own_values(known, label, expr)?);
+    }
+    let mut read_values = BTreeSet::new();
+    for known in read {
+        let external = known.external.get(label).cloned().unwrap_or_default();
+        if absent_values.contains(&external) {
+            return None;
+        }
+        read_values.insert(external);
+        let own_values = list_own_values(known, label, expr).unwrap_or_default();
+        read_values.extend(own_values.into_iter().filter(|value| !absent_values.contains(value)));
+    }
+    Some(LabelDivision { label: label.to_owned(), absent_values, read_values })
+}
+
+/// Returns the values that the query's metrics carry themselves in a cluster, as those of its spokes do; `None` if they are not known.
+fn list_own_values(known: &KnownCluster, label: &str, expr: &Expr) -> Option<Vec<String>> {
+    let is_selected = |value: &&String| {
+        let matcher = Matcher::equal(label, value.as_str());
+        expr.selectors().any(|selector| known.may_match(&matcher, selector))
+    };
+    Some(known.own_values.get(label)?.as_ref()?.iter().filter(is_selected).cloned().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster(name: &str, spokes: Option<&[&str]>) -> KnownCluster {
+        let spokes = spokes.map(|spokes| spokes.iter().map(|spoke| (*spoke).to_owned()).collect());
+        KnownCluster {
+            external: [("cluster".to_owned(), name.to_owned())].into(),
+            own_values: [("cluster".to_owned(), spokes)].into(),
+            ..KnownCluster::default()
+        }
+    }
+
+    #[test]
+    fn a_rule_goes_on_only_if_the_absent_cluster_cannot_matter_to_another() {
+        let read = cluster("eu", Some(&["edge", "shared"]));
+        for (query, absent, expected) in [
+            ("load > 1", cluster("us", Some(&[])), Some("us; edge eu shared")),
+            ("sum by (cluster) (load) > 1", cluster("us", Some(&["shared"])), Some("shared us; edge eu")),
+            ("sum(load) > 1", cluster("us", Some(&[])), None),
+            ("absent(load)", cluster("us", Some(&[])), None),
+            ("load > 1", cluster("us", Some(&["eu"])), None),
+            ("load > 1", cluster("eu", Some(&[])), None),
+            ("load > 1", cluster("us", None), None),
+            ("load > 1", KnownCluster::default(), None),
+        ] {
+            let expr = promql::parse(query).expect("a valid query");
+            let division = divide(&expr, &EngineConfig::default(), "cluster", &[&absent], &[&read]);
+            let values = division.map(|division| {
+                [division.absent_values, division.read_values]
+                    .map(|set| Vec::from_iter(set).join(" "))
+                    .join("; ")
+            });
+            assert_eq!(values.as_deref(), expected, "{query} without {absent:?}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Follows the results of recording rules to the alerting rules that depend on them, also through further recording rules. Pure.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use config::rules::{RecordingRule, RuleConfig};
+use model::TimestampMs;
+
+use super::RulePosition;
+use crate::load::LoadedGroup;
+
+/// A rule, by its group and its index in it.
+type GroupRule<'a> = (&'a LoadedGroup, usize);
+
+/// Returns the alerting rules that depend on failed recording rules, each with the start of the earliest of those failures.
+pub(super) fn find_alerting_readers(
+    groups: &[Arc<LoadedGroup>],
+    failures: &HashMap<RulePosition, TimestampMs>,
+) -> HashMap<RulePosition, TimestampMs> {
+    let mut unvisited: HashMap<&str, Vec<GroupRule<'_>>> = HashMap::new();
+    let mut failed: Vec<(GroupRule<'_>, TimestampMs)> = Vec::new();
+    for group in groups.iter().map(Arc::as_ref) {
+        let mut position = (group.lease(), 0);
+        for (index, inputs) in group.inputs.rules.iter().enumerate() {
+            for metric in &inputs.metrics {
+                unvisited.entry(metric).or_default().push((group, index));
+            }
+            position.1 = index;
+            // After an edit, the position of a failure may be that of an alerting rule.
+            if let (RuleConfig::Recording(_), Some(since_ms)) = (&group.rules[index], failures.get(&position))
+            {
+                failed.push(((group, index), *since_ms));
+            }
+        }
+    }
+    // A stack, with the earliest failure on top. Its readers are all visited before the next failure, and each only once.
+    failed.sort_by_key(|(_, since_ms)| std::cmp::Reverse(*since_ms));
+    let mut starts = HashMap::new();
+    while let Some(((group, index), since_ms)) = failed.pop() {
+        let RuleConfig::Recording(rule) = &group.rules[index] else {
+            starts.entry((group.lease(), index)).or_insert(since_ms);
+            continue;
+        };
+        if let Some(readers) = unvisited.get_mut(rule.record.as_str()) {
+            let affected = readers.extract_if(.., |reader| may_read(*reader, group, rule));
+            failed.extend(affected.map(|reader| (reader, since_ms)));
+        }
+    }
+    starts
+}
+
+/// Returns whether a rule may select results of a recording rule. Many objectives share a name, and differ in their `labels`.
+fn may_read((reader, index): GroupRule<'_>, group: &LoadedGroup, rule: &RecordingRule) -> bool {
+    // A tenant must not be able to hold the alerts of others.
+    let is_trusted = group
+        .owner
+        .as_ref()
+        .is_none_or(|owner| reader.owner.as_ref().is_some_and(|other| other.tenant == owner.tenant));
+    let inputs = &reader.inputs.rules[index];
+    let agrees = |(name, value): &(String, String)| {
+        rule.labels.get(name).is_none_or(|recorded| recorded.is_empty() || recorded == value)
+    };
+    let mut selectors = inputs.metrics.iter().zip(&inputs.required_labels);
+    is_trusted && selectors.any(|(metric, required)| *metric == rule.record && required.iter().all(agrees))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RulerConfig;
+    use crate::load::{NamedFile, resolve};
+
+    const RULES: &str = r#"
+groups:
+  - name: g
+    rules:
+      - {record: ratio, expr: x, labels: {slo: a}}
+      - {record: ratio, expr: y, labels: {slo: b}}
+      - {record: burn, expr: 'ratio{slo="a"} or burn'}
+      - {alert: A, expr: 'ratio{slo="a", job="j"}'}
+      - {alert: B, expr: 'up and ratio{slo="b"}'}
+      - {alert: Any, expr: ratio}
+      - {alert: Chained, expr: burn}
+      - {alert: Other, expr: up}
+"#;
+
+    #[test]
+    fn a_failure_reaches_the_alerts_that_may_read_its_results() {
+        let file = config::rules::parse(RULES).expect("valid rules");
+        let file = NamedFile { name: "r.yml".to_owned(), file, owner: None };
+        let groups: Vec<_> = resolve(&file, &RulerConfig::default()).map(Arc::new).collect();
+        for (failures, expected) in [
+            (&[(0, 1)][..], "A 1, Any 1, Chained 1"),
+            (&[(1, 1)], "Any 1, B 1"),
+            (&[(0, 2), (1, 1), (2, 3)], "A 2, Any 1, B 1, Chained 2"),
+            (&[(3, 1), (99, 1)], ""),
+        ] {
+            let failures = failures
+                .iter()
+                .map(|(index, since_ms)| ((groups[0].lease(), *index), TimestampMs(*since_ms)));
+            let mut starts: Vec<String> = find_alerting_readers(&groups, &failures.collect())
+                .into_iter()
+                .map(|((_, index), since_ms)| format!("{} {}", groups[0].rules[index].name(), since_ms.0))
+                .collect();
+            starts.sort();
+            assert_eq!(starts.join(", "), expected);
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Which alerts are held while input is missing, and which go on as ever.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use model::ErrorKind;
+use proto::error::status;
+
+use super::support::{RulerBench, RulerEvent, now_ms, pass_seconds, set, stop, until};
+use crate::{RuleHealth, RulerConfig, RulerRole};
+
+/// Returns the names of the rules with firing alerts, each once.
+fn list_firing(rulers: &[&RulerRole]) -> String {
+    let rules = rulers.iter().flat_map(|ruler| ruler.groups()).flat_map(|group| group.rules);
+    let mut names: Vec<String> =
+        rules.filter(|rule| rule.state() == "firing").map(|rule| rule.rule.name().to_owned()).collect();
+    names.sort();
+    names.dedup();
+    names.join(" ")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_has_one_deadline_over_all_queriers() {
+    let mut bench =
+        RulerBench::new("groups: [{name: g, interval: 10m, rules: [{record: r, expr: up}]}]").await;
+    bench.query_delay = RulerConfig::QUERY_TIMEOUT + Duration::from_secs(1);
+    for name in ["q0", "q1", "q2"] {
+        bench.add_querier(name, |_, _| Ok(Vec::new())).await;
+    }
+    let (context, ruler) = bench.start("r").await;
+    until(|| ruler.groups()[0].rules[0].health == RuleHealth::Bad).await;
+    assert!(matches!(bench.next().await, RulerEvent::QueryRequest(..)));
+    assert_eq!(bench.events.try_recv().ok(), None);
+    stop(context).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unavailable_recording_rule_holds_the_alerts_of_its_readers_on_all_rulers() {
+    let readers: Vec<String> = (0..8)
+        .map(|number| format!("{{name: g{number}, rules: [{{alert: A{number}, expr: burn}}]}}"))
+        .collect();
+    let rules = format!(
+        "groups: [{{name: first, rules: [{{record: ratio, expr: blocks}}, {{record: wrong, expr: broken}}]}}, \
+         {{name: second, rules: [{{record: burn, expr: ratio}}, {{alert: B, expr: wrong}}]}}, {}]",
+        readers.join(", ")
+    );
+    let mut bench = RulerBench::new(&rules).await;
+    bench.connects_rulers = true;
+    bench.alerts.times.lookback_ms = 20_000;
+    let fails_ms = now_ms() + 30_000;
+    let has_recovered = Arc::new(AtomicBool::new(false));
+    let recovery = Arc::clone(&has_recovered);
+    bench
+        .add_querier("q", move |query, time_ms| match query {
+            "blocks" if time_ms >= fails_ms && !recovery.load(Ordering::Relaxed) => {
+                Err(status(ErrorKind::Unavailable, "the bucket is down"))
+            }
+            "broken" if time_ms >= fails_ms => Err(status(ErrorKind::Evaluation, "duplicate series")),
+            _ => Ok(Vec::from_iter((time_ms < fails_ms + 20_000).then(|| (set(&[]), 1.0)))),
+        })
+        .await;
+    bench.raise_level().await;
+    let (first, first_ruler) = bench.start("r0").await;
+    let (second, second_ruler) = bench.start("r1").await;
+    let held = "A0 A1 A2 A3 A4 A5 A6 A7";
+    let both = [&first_ruler, &second_ruler];
+    until(|| list_firing(&both) == format!("{held} B")).await;
+    pass_seconds(120).await;
+    assert_eq!(list_firing(&both), held, "a rule's own error holds nothing");
+    assert!(both.iter().all(|ruler| !list_firing(&[ruler]).is_empty()), "each ruler has readers");
+
+    let records_first = first_ruler.groups()[0].held;
+    let [(leaving, leaving_ruler), (staying, ruler)] = if records_first {
+        [(first, first_ruler), (second, second_ruler)]
+    } else {
+        [(second, second_ruler), (first, first_ruler)]
+    };
+    leaving_ruler.hand_over().await;
+    stop(leaving).await;
+    pass_seconds(60).await;
+    assert_eq!(list_firing(&[&ruler]), held, "the failure has moved to this ruler");
+
+    has_recovered.store(true, Ordering::Relaxed);
+    pass_seconds(30).await;
+    assert_eq!(list_firing(&[&ruler]), "");
+    stop(staying).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_vanished_with_its_ruler_is_retired() {
+    let kept = "{name: kept, interval: 1m, rules: [{alert: A, expr: up}]}";
+    let gone = "{name: gone, interval: 1m, rules: [{alert: B, expr: up}]}";
+    let bench = RulerBench::new(&format!("groups: [{kept}, {gone}]")).await;
+    bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 1.0)])).await;
+    bench.raise_level().await;
+    let (first, _ruler) = bench.start("r0").await;
+    until(|| bench.control.alerts() == 2).await;
+    stop(first).await;
+    std::fs::write(bench.dir.path().join("rules.yml"), format!("groups: [{kept}]")).expect("a file");
+    pass_seconds(35 * 60).await;
+    let (second, ruler) = bench.start("r1").await;
+    pass_seconds(12 * 60).await;
+    assert_eq!(bench.control.alerts(), 2, "its rules may only be slow to load");
+    pass_seconds(10 * 60).await;
+    assert_eq!((bench.control.alerts(), list_firing(&[&ruler])), (1, "A".to_owned()));
+    assert_eq!(bench.control.notified().alerts().count(), 1, "its end is reported");
+    stop(second).await;
+}
