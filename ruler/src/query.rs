@@ -125,9 +125,11 @@ impl LiveQueriers {
                 .await
         });
         let (address, mut response) = answer.await?;
-        let read_clusters = response.read_clusters.take();
-        let read_clusters = read_clusters
-            .map(|read| ReadClusters { label: read.label, values: read.values.into_iter().collect() });
+        let read_clusters = response.read_clusters.take().map(|mut read| {
+            // The alerts of the own cluster, which is always read, do not have its external labels.
+            read.values.push(String::new());
+            ReadClusters { label: read.label, values: read.values.into_iter().collect() }
+        });
         let notes = ResultNotes { warnings: response.warnings.clone(), read_clusters };
         Ok((decode_response(&address, response)?, notes))
     }

@@ -297,17 +297,17 @@ async fn alerts_of_other_clusters_go_on_while_one_is_away() {
         })
         .await;
     };
-    wait_for("Unset ok us; Sum ok -; Renamed ok eu; Abort ok us; Warn ok us").await;
+    wait_for("Unset ok us; Sum ok -; Renamed ok -; Abort ok us; Warn ok us").await;
 
     us.kill();
-    wait_for("Unset without us; Sum err -; Renamed err eu; Abort err us; Warn without us").await;
+    wait_for("Unset without us; Sum err -; Renamed err -; Abort err us; Warn without us").await;
     write(&eu, "load", now_ms(), 100.0).await;
-    wait_for("Unset without eu,us; Sum err -; Renamed err eu; Abort err us; Warn without eu,us").await;
+    wait_for("Unset without -,us; Sum err -; Renamed err -; Abort err us; Warn without -,us").await;
     write(&eu, "load", now_ms(), 1.0).await;
-    wait_for("Unset without us; Sum err -; Renamed err eu; Abort err us; Warn without us").await;
+    wait_for("Unset without us; Sum err -; Renamed err -; Abort err us; Warn without us").await;
 }
 
-/// Returns a rule's name, its health or that it goes on without `us`, and the clusters of its alerts.
+/// Returns a rule's name, its health or that it goes on without `us`, and the clusters of its alerts. Those of `eu` have no such label.
 fn describe_alerting_rule(rule: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
     let goes_on =
