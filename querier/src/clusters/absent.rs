@@ -46,11 +46,11 @@ impl<'a> AbsentClusters<'a> {
             for known in
                 remote.clusters.iter().filter(|known| names.is_empty() || names.contains(&known.uuid))
             {
-                let Some(reason) = remote.explain_absence(known) else {
+                let Some(reason) = known.problem() else {
                     read.push(known);
                     continue;
                 };
-                let name = quote(known.external.get("cluster").unwrap_or(&known.name));
+                let name = quote(known.title());
                 reasons.push(format!("cluster {name} is away, so its alerts stay as they are: {reason}"));
                 absent.push(known);
             }
@@ -115,6 +115,10 @@ fn divide(
 
 /// Returns the values that the query's metrics carry themselves in a cluster, as those of its spokes do; `None` if they are not known.
 fn list_own_values(known: &KnownCluster, label: &str, expr: &Expr) -> Option<Vec<String>> {
+    // A cluster that has never answered may receive from any spoke.
+    if known.is_assumed() {
+        return None;
+    }
     let is_selected = |value: &&String| {
         let matcher = Matcher::equal(label, value.as_str());
         expr.selectors().any(|selector| known.may_match(&matcher, selector))
@@ -125,6 +129,7 @@ fn list_own_values(known: &KnownCluster, label: &str, expr: &Expr) -> Option<Vec
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sources::known::Presence;
 
     fn cluster(name: &str, spokes: Option<&[&str]>) -> KnownCluster {
         let spokes = spokes.map(|spokes| spokes.iter().map(|spoke| (*spoke).to_owned()).collect());
@@ -138,6 +143,7 @@ mod tests {
     #[test]
     fn a_rule_goes_on_only_if_the_absent_cluster_cannot_matter_to_another() {
         let read = cluster("eu", Some(&["edge", "shared"]));
+        let presence = Presence::Assumed { reason: "gone".into() };
         for (query, absent, expected) in [
             ("load > 1", cluster("us", Some(&[])), Some("us; edge eu shared")),
             ("sum by (cluster) (load) > 1", cluster("us", Some(&["shared"])), Some("shared us; edge eu")),
@@ -147,6 +153,7 @@ mod tests {
             ("load > 1", cluster("eu", Some(&[])), None),
             ("load > 1", cluster("us", None), None),
             ("load > 1", KnownCluster::default(), None),
+            ("load > 1", KnownCluster { presence, ..cluster("us", Some(&[])) }, None),
         ] {
             let expr = promql::parse(query).expect("a valid query");
             let division = divide(&expr, &EngineConfig::default(), "cluster", &[&absent], &[&read]);

@@ -214,14 +214,6 @@ impl RemoteQuerier {
         format!("cluster {} at {address}", quote(self.name()))
     }
 
-    /// Returns why one of the entry's clusters is known to be away, as a whole or in part.
-    pub(crate) fn explain_absence(&self, known: &KnownCluster) -> Option<String> {
-        if let EntryHealth::Away { reason } = &self.status.health {
-            return Some(reason.to_string());
-        }
-        known.outage.clone()
-    }
-
     /// Returns a remote warning as this querier reports it.
     fn named(&self, warning: &str) -> String {
         format!("cluster {}: {warning}", quote(&self.entry.config.name))
