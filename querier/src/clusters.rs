@@ -19,7 +19,6 @@ mod health;
 mod own;
 mod rule_scope;
 
-use std::collections::BTreeSet;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -198,16 +197,10 @@ impl ClusterSet {
         own.known().map(with_late).into_iter().collect()
     }
 
-    /// Returns the names of the Thanos sources that this querier reads as a hub, or that hubs behind it read. Callers get nothing of
-    /// them. A member's sources are left out, since they usually hold only its past.
-    pub(crate) fn unserved_thanos_sources(&self, remotes: &[RemoteQuerier]) -> Vec<String> {
-        let own = self.thanos.names().filter(|_| self.own.is_none());
-        // An entry through which nothing is read may lead back here, and would keep a removed name going round.
-        let behind = remotes
-            .iter()
-            .filter(|remote| !remote.clusters.is_empty())
-            .flat_map(RemoteQuerier::thanos_sources);
-        own.chain(behind).cloned().collect::<BTreeSet<_>>().into_iter().collect()
+    /// Returns the names of the Thanos sources that this querier reads as a hub. Callers get nothing of them. A member's sources
+    /// are left out, since they usually hold only its past.
+    pub(crate) fn unserved_thanos_sources(&self) -> Vec<String> {
+        self.thanos.names().filter(|_| self.own.is_none()).cloned().collect()
     }
 }
 

@@ -24,6 +24,8 @@ pub(crate) struct ChosenClusters {
     /// A requested name that no cluster has.
     pub(crate) unknown: Option<String>,
     pub(crate) unserved: UnservedClusters,
+    /// The warnings that hold whatever is read.
+    warnings: Vec<String>,
     /// All known clusters, chosen or not.
     held: Arc<[HeldCluster]>,
     options: Arc<SourceOptions>,
@@ -45,7 +47,7 @@ impl ChosenClusters {
             completeness: self.options.completeness,
             unknown: self.unknown,
             unserved: self.unserved,
-            warnings: Vec::new(),
+            warnings: self.warnings,
             shows_own_values: false,
         };
         (own.into_iter().chain(remotes).collect(), options)
@@ -150,7 +152,8 @@ impl ClusterSet {
             known,
         });
         let unserved = UnservedClusters { names: Vec::new(), completeness: options.completeness };
-        let mut chosen = ChosenClusters { own, remotes, unknown: None, unserved, held, options };
+        let mut chosen =
+            ChosenClusters { own, remotes, unknown: None, unserved, warnings: Vec::new(), held, options };
         chosen.split_entries();
         chosen
     }
@@ -185,19 +188,19 @@ impl ClusterSet {
         let mut chosen = self.choose(options, |_, known| missing.remove(known.uuid.as_str()));
         chosen.unserved.names =
             missing.into_iter().map(|uuid| names.get(uuid).map_or(uuid, String::as_str).to_owned()).collect();
+        chosen.warnings =
+            self.warn_of_unread_stores(|entry| chosen.remotes.iter().any(|remote| remote.name() == entry));
         chosen
     }
 
     /// Returns a warning for each source of Thanos that a chosen entry reads for itself, and this querier does not.
-    fn warn_of_unread_stores(&self, chosen: &[String]) -> Vec<String> {
+    fn warn_of_unread_stores(&self, is_chosen: impl Fn(&str) -> bool) -> Vec<String> {
         let mut warnings = Vec::new();
-        for entry in
-            self.entries().iter().filter(|entry| chosen.is_empty() || chosen.contains(&entry.config.name))
-        {
+        for entry in self.entries().iter().filter(|entry| is_chosen(&entry.config.name)) {
             let sources = Arc::clone(&entry.status().borrow().thanos_sources);
             warnings.extend(sources.iter().filter(|source| !self.thanos.has(source)).map(|source| {
                 format!(
-                    "cluster {}: it does not pass on its Thanos source {}: add a source of that name to norn.global.thanos here",
+                    "cluster {}: it does not pass on its Thanos source {}: give the querier that reads it a source of that name in norn.global.thanos",
                     quote(&entry.config.name),
                     quote(source)
                 )
@@ -226,7 +229,9 @@ impl ClusterSet {
         }
         let (mut sources, mut options) = chosen.into_sources();
         sources.extend(others);
-        options.warnings = self.warn_of_unread_stores(&scope.clusters);
+        options.warnings = self.warn_of_unread_stores(|entry| {
+            scope.clusters.is_empty() || scope.clusters.iter().any(|name| name == entry)
+        });
         options.shows_own_values = matches!(scope.caller.readable(), TenantScope::All);
         Arc::new(FanOut::new(sources, options))
     }

@@ -267,7 +267,6 @@ impl ClustersService {
         if self.clusters.own.is_some() && own.is_none() {
             return None;
         }
-        let thanos_sources = self.clusters.unserved_thanos_sources(&remotes);
         let all = own.into_iter().chain(remotes.into_iter().flat_map(|remote| remote.clusters));
         let passed_on = |mut known: KnownCluster| {
             known.path.insert(0, name.clone());
@@ -281,7 +280,7 @@ impl ClustersService {
             release: cluster::MemberRelease::own().release,
             clusters: all.map(passed_on).collect(),
             querier: name,
-            thanos_sources,
+            thanos_sources: self.clusters.unserved_thanos_sources(),
         })
     }
 }

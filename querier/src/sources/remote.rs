@@ -159,11 +159,6 @@ impl RemoteQuerier {
         &self.entry.config.name
     }
 
-    /// Returns the names of the Thanos sources that are read at or behind the entry, and not passed on.
-    pub(crate) fn thanos_sources(&self) -> &[String] {
-        &self.status.thanos_sources
-    }
-
     /// Returns why the entry does not answer, or its own cluster cannot be read in full; `None` if all is well.
     pub(crate) fn problem(&self) -> Option<String> {
         let mixed = || Some(Arc::clone(&self.status.mixed.as_ref()?.message));

@@ -93,7 +93,7 @@ pub(crate) struct WatchedStatus {
     pub(crate) release: String,
     /// Whether that querier sends heartbeats while it works on a read.
     pub(crate) sends_heartbeats: bool,
-    /// The sources of Thanos that hubs read at or behind it, and do not pass on.
+    /// The sources of Thanos that it reads as a hub, and does not pass on.
     pub(crate) thanos_sources: Arc<[String]>,
     /// When its last message arrived.
     pub(crate) heard_at: Option<Instant>,
