@@ -303,6 +303,7 @@ impl GroupWorkers {
         let WorkerPorts { context, session, appender, metrics, senders, gaps, tenants, former_rules, .. } =
             &self.ports;
         let queriers = LiveQueriers {
+            timed_out: Arc::default(),
             session: Arc::clone(session),
             timeout: config.query_timeout,
             key: group.key(),

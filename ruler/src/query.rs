@@ -10,6 +10,7 @@ use cluster::{ClusterLevel, MemberRole, rendezvous};
 use config::rules::{PartialResponse, RuleConfig, RuleReads, RuleScope};
 use model::varint::ByteCursor;
 use model::{ErrorKind, FloatHistogram, LabelSet, SampleValue, TimeRange, TimestampMs};
+use parking_lot::Mutex;
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::error::{is_unreachable, kind_of_status, row_of};
 use proto::query::catch_up_client::CatchUpClient;
@@ -68,6 +69,8 @@ pub(crate) struct LiveQueriers {
     pub(crate) timeout: Duration,
     /// Spreads groups over queriers: each has its own order of preference.
     pub(crate) key: String,
+    /// The address of the querier that last used up the whole timeout. It is asked last from then on.
+    pub(crate) timed_out: Arc<Mutex<Option<String>>>,
     pub(crate) reads: RuleReads,
     /// Restricts the queries of rules and of their templates alike.
     pub(crate) owner: Option<NamespaceOwner>,
@@ -224,6 +227,8 @@ impl LiveQueriers {
             }
             last_error = RulerError::Query { kind, message };
             if Instant::now() >= deadline {
+                // It may hang although its membership lives, and would then keep every query of the group from the others.
+                *self.timed_out.lock() = Some(address);
                 break;
             }
             warn!(address, query, error = status.message(), "querier not responding; trying the next one");
@@ -257,7 +262,11 @@ impl LiveQueriers {
         let state = self.session.state();
         let live = state.live(MemberRole::Querier).map(|member| member.node);
         let preferred = rendezvous::preference(self.key.as_bytes(), live);
-        preferred.into_iter().filter_map(|node| state.grpc_address(node).map(str::to_owned)).collect()
+        let mut addresses: Vec<String> =
+            preferred.into_iter().filter_map(|node| state.grpc_address(node).map(str::to_owned)).collect();
+        let timed_out = self.timed_out.lock();
+        addresses.sort_by_key(|address| timed_out.as_ref() == Some(address));
+        addresses
     }
 
     async fn ask_one<T, F: Future<Output = Result<T, Status>>>(

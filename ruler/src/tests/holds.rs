@@ -36,6 +36,25 @@ async fn a_query_has_one_deadline_over_all_queriers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_query_after_a_timeout_goes_to_another_querier() {
+    let mut bench =
+        RulerBench::new("groups: [{name: g, interval: 10m, rules: [{record: r, expr: up}]}]").await;
+    bench.query_delay = RulerConfig::QUERY_TIMEOUT + Duration::from_secs(1);
+    for name in ["q0", "q1"] {
+        bench.add_querier(name, |_, _| Ok(Vec::new())).await;
+    }
+    let (context, _ruler) = bench.start("r").await;
+    let mut asked = Vec::new();
+    while asked.len() < 2 {
+        if let RulerEvent::QueryRequest(querier, ..) = bench.next().await {
+            asked.push(querier);
+        }
+    }
+    assert_ne!(asked[0], asked[1]);
+    stop(context).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unavailable_recording_rule_holds_the_alerts_of_its_readers_on_all_rulers() {
     let readers: Vec<String> = (0..8)
         .map(|number| format!("{{name: g{number}, rules: [{{alert: A{number}, expr: burn}}]}}"))
