@@ -46,11 +46,12 @@ def alert(via: str, expression: str, for_seconds: int = 0) -> dict[str, Any]:
 
 
 def make_chain(chain: str) -> Iterator[Any]:
-    """All chains record the same names, as Sloth's objectives do. Only the long ones read blocks."""
+    """All chains record the same names and differ in their `labels`, as Sloth's objectives do. Only the long ones read blocks."""
     history = 'max(max_over_time(up{job="hub"}[6h]))' if chain in NEED_BLOCKS else "vector(1)"
     seen = record("incident:seen", f'max by (step) (incident{{job="hub"}}) * on () group_left () {history}')
-    yield {"name": f"first-{chain}", "rules": [{**seen, "labels": {"chain": chain}}]}
-    yield {"name": f"second-{chain}", "rules": [record("incident:passed", f'incident:seen{{chain="{chain}"}}')]}
+    passed = record("incident:passed", f'incident:seen{{chain="{chain}"}}')
+    for name, rule in ("first", seen), ("second", passed):
+        yield {"name": f"{name}-{chain}", "rules": [{**rule, "labels": {"chain": chain}}]}
     yield {"name": f"page-{chain}", "rules": [alert(chain, f'incident:passed{{chain="{chain}"}}')]}
 
 
