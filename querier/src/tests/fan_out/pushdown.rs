@@ -84,7 +84,11 @@ async fn samples_that_a_head_kept_are_not_read_from_blocks() {
     assert_eq!(cluster.data("label/__name__/values?start=90&end=120").await, json!(["up"]));
     assert_eq!(gateway.take_requested(), [""; 0]);
     assert_eq!(cluster.data(&format!("{path}&partial_response=true")).await, expected);
-    assert_eq!(gateway.take_requested(), ["blocks 1"], "blocks must still answer when the head is away");
+    assert_eq!(
+        gateway.take_requested(),
+        [""; 0],
+        "a partial response needs blocks only when the head is away"
+    );
     ingester.shards.lock().get_mut(&1).expect("it has it").dropped_until_ms = Some(100_000);
     assert_eq!(cluster.data(path).await, expected);
     assert_eq!(gateway.take_requested(), ["blocks 1"], "the head has dropped more than it said");
