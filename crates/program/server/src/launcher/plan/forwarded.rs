@@ -5,7 +5,7 @@ use cluster::MemberRole;
 use crate::cli::{ClusterFlags, is_foreign_flag};
 
 /// The launcher uses these itself, and gives its processes values of its own.
-const OF_LAUNCHER: [&str; 9] = [
+const LAUNCHER_FLAGS: [&str; 9] = [
     "config.file",
     "clusters",
     "cluster.base-port",
@@ -18,7 +18,7 @@ const OF_LAUNCHER: [&str; 9] = [
 ];
 
 /// These describe the server that users call, which is the querier.
-const OF_QUERIER: [&str; 3] = ["web.external-url", "web.route-prefix", "web.cors.origin"];
+const QUERIER_FLAGS: [&str; 3] = ["web.external-url", "web.route-prefix", "web.cors.origin"];
 
 /// These are in the file of each role, so that a process that is started with that file alone has them too.
 const IN_FILES: [&str; 11] = [
@@ -45,9 +45,11 @@ pub(super) fn for_role(flags: &ClusterFlags, role: MemberRole) -> Vec<String> {
         "config.auto-reload-interval" | "web.enable-lifecycle" => {
             !matches!(role, MemberRole::Gateway | MemberRole::Compactor)
         }
-        _ if OF_QUERIER.contains(&name) => role == MemberRole::Querier,
+        _ if QUERIER_FLAGS.contains(&name) => role == MemberRole::Querier,
         _ => {
-            !OF_LAUNCHER.contains(&name) && !IN_FILES.contains(&name) && !is_foreign_flag(role.as_str(), name)
+            !LAUNCHER_FLAGS.contains(&name)
+                && !IN_FILES.contains(&name)
+                && !is_foreign_flag(role.as_str(), name)
         }
     });
     if has_links && flags.process.web.external_url.is_some() {
@@ -58,5 +60,5 @@ pub(super) fn for_role(flags: &ClusterFlags, role: MemberRole) -> Vec<String> {
 
 /// Returns the flags for a process that is a whole cluster behind the global querier.
 pub(super) fn for_standalone(flags: &ClusterFlags) -> Vec<String> {
-    flags.given.select(|name| !OF_LAUNCHER.contains(&name) && !OF_QUERIER.contains(&name))
+    flags.given.select(|name| !LAUNCHER_FLAGS.contains(&name) && !QUERIER_FLAGS.contains(&name))
 }
