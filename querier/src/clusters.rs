@@ -31,7 +31,7 @@ use promql::Engine;
 use remote_read::RemoteReads;
 use service::ServiceContext;
 
-pub(crate) use self::absent::AbsentClusters;
+pub(crate) use self::absent::{AbsentClusters, describe_own_cluster};
 pub(crate) use self::choice::ChosenClusters;
 pub use self::files::ClusterList;
 pub(crate) use self::own::OwnCluster;

@@ -283,6 +283,7 @@ async fn alerts_of_other_clusters_go_on_while_one_is_away() {
     let rules = serde_json::json!({"groups": [
         {"name": "a", "scope": "all", "rules": [alert("Unset", "load > 50"), alert("Sum", "sum(load) > 50"), renamed]},
         {"name": "b", "scope": "all", "partial_response_strategy": "abort", "rules": [alert("Abort", "load > 50")]},
+        {"name": "c", "scope": "all", "partial_response_strategy": "warn", "rules": [alert("Warn", "load > 50")]},
     ]});
     let global = format!("{{clusters: [{{name: us, addresses: ['{far}']}}]}}");
     let eu = start_eu(dir.path(), &rules.to_string(), &global).await;
@@ -296,14 +297,14 @@ async fn alerts_of_other_clusters_go_on_while_one_is_away() {
         })
         .await;
     };
-    wait_for("Unset ok us; Sum ok -; Renamed ok -; Abort ok us").await;
+    wait_for("Unset ok us; Sum ok -; Renamed ok -; Abort ok us; Warn ok us").await;
 
     us.kill();
-    wait_for("Unset without us; Sum err -; Renamed err -; Abort err us").await;
+    wait_for("Unset without us; Sum err -; Renamed err -; Abort err us; Warn without us").await;
     write(&eu, "load", now_ms(), 100.0).await;
-    wait_for("Unset without -,us; Sum err -; Renamed err -; Abort err us").await;
+    wait_for("Unset without -,us; Sum err -; Renamed err -; Abort err us; Warn without -,us").await;
     write(&eu, "load", now_ms(), 1.0).await;
-    wait_for("Unset without us; Sum err -; Renamed err -; Abort err us").await;
+    wait_for("Unset without us; Sum err -; Renamed err -; Abort err us; Warn without us").await;
 }
 
 /// Returns a rule's name, its health or that it goes on without `us`, and the clusters of its alerts. Those of `eu` have no such label.

@@ -1,12 +1,13 @@
 //! Lets an alerting rule go on without the clusters that are away.
 //!
 //! That is right only if one label tells their series from those of the other clusters, and each series of the result depends on one
-//! value of that label alone. The ruler then leaves the alerts of the absent clusters as they are. In doubt, the rule fails.
+//! value of that label alone. The ruler then leaves the alerts of the absent clusters as they are. In doubt, the rule fails. With
+//! `warn` it has a partial result instead, which then counts as complete only for the own cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::{QueryContext, ViewSource};
+use api::{Completeness, QueryContext, ViewSource};
 use model::labels::quote;
 use model::{LabelSet, Matcher};
 use promql::{EngineConfig, Expr};
@@ -76,12 +77,27 @@ impl<'a> AbsentClusters<'a> {
 
 impl ViewSource for AbsentClusters<'_> {
     fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
-        self.rule.view_without(context, &self.uuids)
+        self.rule.view_without(context, &self.uuids, Completeness::Exact)
     }
 
     fn reads_other_systems(&self) -> bool {
         self.rule.reads_other_systems()
     }
+}
+
+/// Returns what the partial result of a rule covers if it is not known which clusters it lacks: only the own one.
+///
+/// `None` if no label tells the results of the clusters apart. The rule sets the labels in `overwritten`.
+pub(crate) fn describe_own_cluster(rule: &RuleViews<'_>, overwritten: &[String]) -> Option<ReadClusters> {
+    let (own, remotes) = rule.clusters.parties();
+    let config = rule.clusters.engine.config();
+    let expr = promql::parse_with(rule.query, config.parser).ok()?;
+    let others = remotes.iter().flat_map(|remote| remote.clusters.iter());
+    let mut labels = own.iter().chain(others).flat_map(|known| known.external.keys());
+    let label =
+        labels.find(|label| !overwritten.contains(label) && promql::is_separable_by(&expr, label, config))?;
+    let own_value = own.as_ref().and_then(|own| own.external.get(label));
+    Some(ReadClusters { label: label.clone(), values: own_value.cloned().into_iter().collect() })
 }
 
 /// Returns how a label divides the series of a query; `None` if the absent clusters may matter to the results of another.

@@ -36,10 +36,14 @@ impl RuleViews<'_> {
     }
 
     /// Returns the rule's view, without the other clusters that have these ids.
-    pub(super) fn view_without(&self, context: &QueryContext, uuids: &[String]) -> Arc<dyn Queryable> {
+    pub(super) fn view_without(
+        &self,
+        context: &QueryContext,
+        uuids: &[String],
+        completeness: Completeness,
+    ) -> Arc<dyn Queryable> {
         let all = self.clusters;
         let Some(own) = all.own.as_ref().filter(|_| all.reads_others()) else { return all.view(context) };
-        let completeness = if self.is_partial { Completeness::Partial } else { Completeness::Exact };
         let scope =
             ReadScope { completeness, clusters: all.clusters_of(self), ..context.read_scope().clone() };
         let mut chosen = all.named(all.options(completeness, context.admission()), &scope.clusters);
@@ -56,7 +60,8 @@ impl RuleViews<'_> {
 
 impl ViewSource for RuleViews<'_> {
     fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
-        self.view_without(context, &[])
+        let completeness = if self.is_partial { Completeness::Partial } else { Completeness::Exact };
+        self.view_without(context, &[], completeness)
     }
 
     /// Returns the external labels if the rule reads only the own cluster, else none. Such a rule was written for Prometheus, where

@@ -9,13 +9,13 @@ use promql::{QueryResult, QueryValue, VectorSample};
 use proto::error::status;
 use proto::query::query_server::Query;
 use proto::query::{
-    InstantRequest, InstantResponse, ReachRequest, ReachResponse, RuleScope, RuleTenant, Sample,
+    InstantRequest, InstantResponse, ReachRequest, ReachResponse, ReadClusters, RuleScope, RuleTenant, Sample,
 };
 use session::ClusterSession;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
-use crate::clusters::{AbsentClusters, ClusterSet, RuleViews};
+use crate::clusters::{AbsentClusters, ClusterSet, RuleViews, describe_own_cluster};
 use crate::sources::PARTIAL_RESULT;
 
 /// Answers instant queries with all samples of the own cluster or not at all: a rule must not record a partial result.
@@ -46,18 +46,26 @@ impl Query for InstantService {
         let scope = ReadScope { origin: Arc::new(origin), ..ReadScope::new(caller, Completeness::Exact) };
         let query_request =
             QueryRequest { text: &request.query, steps: Steps::instant(TimestampMs(request.time_ms)) };
-        let mut result = self.queries.run_rule(query_request, scope.clone(), &views).await;
+        let result = self.queries.run_rule(query_request, scope.clone(), &views).await;
         let is_incomplete = match &result {
             Ok(result) => result.warnings.iter().any(|warning| warning.contains(PARTIAL_RESULT)),
             Err(error) => error.kind() == ErrorKind::Unavailable,
         };
-        let continuing = request.continuing.as_ref().filter(|_| is_incomplete);
-        let absent = continuing.and_then(|rule| AbsentClusters::find(&views, &rule.label_names));
-        if let Some(absent) = absent.as_ref().filter(|_| result.is_err()) {
-            result = self.queries.run_rule(query_request, scope, absent).await;
+        let Some(rule) = request.continuing.as_ref().filter(|_| is_incomplete) else {
+            let result = result.map_err(|error| status(error.kind(), error.to_string()))?;
+            return Ok(Response::new(build_response(result, None)?));
+        };
+        if let Some(absent) = AbsentClusters::find(&views, &rule.label_names) {
+            let of_the_others = self.queries.run_rule(query_request, scope, &absent).await;
+            match of_the_others {
+                Ok(result) => return Ok(Response::new(build_response_without(result, absent)?)),
+                // Something else is missing too, but `warn` has given a result.
+                Err(_) if result.is_ok() => {}
+                Err(error) => return Err(status(error.kind(), error.to_string())),
+            }
         }
         let result = result.map_err(|error| status(error.kind(), error.to_string()))?;
-        Ok(Response::new(build_response(result, absent)?))
+        Ok(Response::new(build_response(result, describe_own_cluster(&views, &rule.label_names))?))
     }
 
     async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachResponse>, Status> {
@@ -85,19 +93,22 @@ pub(super) fn caller(tenant: Option<RuleTenant>, tenants: &FollowedTenants) -> R
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]
 fn build_response(
     result: QueryResult,
-    absent: Option<AbsentClusters<'_>>,
+    read_clusters: Option<ReadClusters>,
 ) -> Result<InstantResponse, Status> {
-    let QueryResult { mut value, mut warnings, .. } = result;
-    let mut read_clusters = None;
-    if let Some(absent) = absent {
-        if let QueryValue::Vector(samples) = &mut value {
-            samples.retain(|sample| !absent.may_affect(&sample.labels));
-        }
-        let (read, reasons) = absent.describe();
-        read_clusters = Some(read);
-        warnings.extend(reasons);
+    Ok(InstantResponse { samples: samples(result.value)?, warnings: result.warnings, read_clusters })
+}
+
+#[allow(clippy::result_large_err, reason = "tonic's own error type")]
+fn build_response_without(
+    mut result: QueryResult,
+    absent: AbsentClusters<'_>,
+) -> Result<InstantResponse, Status> {
+    if let QueryValue::Vector(samples) = &mut result.value {
+        samples.retain(|sample| !absent.may_affect(&sample.labels));
     }
-    Ok(InstantResponse { samples: samples(value)?, warnings, read_clusters })
+    let (read, reasons) = absent.describe();
+    result.warnings.extend(reasons);
+    build_response(result, Some(read))
 }
 
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]
