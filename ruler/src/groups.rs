@@ -34,7 +34,7 @@ use crate::notices::GroupNotices;
 use crate::query::LiveQueriers;
 use crate::recorder::GroupRecorder;
 use crate::schedule::GroupSchedule;
-use crate::scraper_wait::ScraperWait;
+use crate::scraper_wait::{ScraperBacklog, ScraperWait};
 use crate::senders::AlertSenders;
 use crate::status::{GroupStatus, SharedStatus};
 use crate::worker::{GroupWorker, TAKEOVERS_AT_ONCE_MAX, WorkerSignals};
@@ -60,6 +60,7 @@ pub(crate) struct WorkerPorts {
     pub(crate) catch_up: Arc<CatchUpPorts>,
     pub(crate) arrivals: Arc<LateArrivals>,
     pub(crate) scraper_wait: ScraperWait,
+    pub(crate) backlog: Arc<ScraperBacklog>,
 }
 
 /// One worker for each rule group.
@@ -304,6 +305,7 @@ impl GroupWorkers {
             &self.ports;
         let queriers = LiveQueriers {
             timed_out: Arc::default(),
+            backlog: Arc::clone(&self.ports.backlog),
             session: Arc::clone(session),
             timeout: config.query_timeout,
             key: group.key(),

@@ -28,6 +28,7 @@ use tracing::warn;
 use crate::RulerError;
 use crate::load::LoadedGroup;
 use crate::schedule::evaluation_span;
+use crate::scraper_wait::ScraperBacklog;
 
 /// One sample of a result; all have the time that was asked for. In a backfill, the value is all samples of a series.
 #[derive(Clone, Debug, PartialEq)]
@@ -71,6 +72,7 @@ pub(crate) struct LiveQueriers {
     pub(crate) key: String,
     /// The address of the querier that last used up the whole timeout. It is asked last from then on.
     pub(crate) timed_out: Arc<Mutex<Option<String>>>,
+    pub(crate) backlog: Arc<ScraperBacklog>,
     pub(crate) reads: RuleReads,
     /// Restricts the queries of rules and of their templates alike.
     pub(crate) owner: Option<NamespaceOwner>,

@@ -119,6 +119,7 @@ impl RulerRole {
             catch_up: Arc::new(CatchUpPorts::new(appenders.late, initial_files.config.catch_up_max_age)),
             arrivals: Arc::default(),
             scraper_wait: ScraperWait::default(),
+            backlog: Arc::default(),
             configured,
         };
         let groups = Arc::new(GroupWorkers::new(ports, initial_files.config.clone()));
@@ -162,7 +163,9 @@ impl RulerRole {
         let groups = Arc::clone(&self.groups);
         let shutdown = self.context.shutdown();
         self.context.spawn("wait for scrapers", async move {
-            shutdown.run_until_cancelled(groups.ports.scraper_wait.run(&groups.ports.session)).await;
+            let WorkerPorts { session, scraper_wait, backlog, .. } = &groups.ports;
+            let waits = futures::future::join(scraper_wait.run(session), backlog.follow(session));
+            shutdown.run_until_cancelled(waits).await;
             Ok::<(), RulerError>(())
         });
         let groups = Arc::clone(&self.groups);

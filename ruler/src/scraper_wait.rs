@@ -7,7 +7,9 @@
 //! 2. A group that it takes meanwhile waits, unless the group is new or was handed over without a break. Its alerts are resent as in any gap.
 //! 3. If a target was behind, the group continues with its first time after the wait, and those before count as missed.
 //!
-//! Nothing waits for senders of pushes, since nobody knows whether they will send.
+//! Nothing waits for senders of pushes, since nobody knows whether they will send. `backlog` covers a shard that alone has lost its majority.
+
+mod backlog;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,6 +26,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+pub(crate) use self::backlog::ScraperBacklog;
 use crate::group::GroupEvaluator;
 use crate::schedule::GroupSchedule;
 use crate::status::SharedStatus;
@@ -55,6 +58,8 @@ struct ScraperAnswers {
     /// Why rules wait, for the log. Empty if they need not.
     reasons: Vec<String>,
     has_behind_targets: bool,
+    /// For how long the oldest scrape has waited to be stored.
+    backlog_ms: u64,
 }
 
 /// The live scrapers, and since which version of the control state they are. One that follows an earlier version may lack targets.
@@ -143,7 +148,7 @@ async fn wait_for_scrapers(session: &ClusterSession) -> TimestampMs {
             continue;
         }
         let began = Instant::now();
-        let ScraperAnswers { reasons, has_behind_targets } = scrapers.ask_all(session).await;
+        let ScraperAnswers { reasons, has_behind_targets, .. } = scrapers.ask_all(session).await;
         if has_behind_targets && !was_behind {
             info!(reasons = reasons.join("; "), "rules wait until the scrapers have stored their scrapes");
             was_behind = true;
@@ -188,6 +193,7 @@ impl KnownScrapers {
                 None => "does not answer".to_owned(),
                 Some(progress) if progress.behind_targets > 0 => {
                     answers.has_behind_targets = true;
+                    answers.backlog_ms = answers.backlog_ms.max(progress.backlog_ms);
                     format!("is behind with {} targets", progress.behind_targets)
                 }
                 Some(progress) if progress.is_starting || progress.state_version < self.since_version => {

@@ -49,8 +49,13 @@ impl TargetProgress {
         self.missed_at.take_if(|missed_at| *missed_at < finished);
     }
 
+    /// Returns for how long the oldest scrape has waited to be stored.
+    fn measure_backlog(&self, now: Instant) -> Duration {
+        self.unstored.front().map_or(Duration::ZERO, |finished| now - *finished)
+    }
+
     fn is_behind(&self, interval_ms: u64, now: Instant) -> bool {
-        let has_backlog = self.unstored.front().is_some_and(|finished| now - *finished > STORING_TIME_MAX);
+        let has_backlog = self.measure_backlog(now) > STORING_TIME_MAX;
         has_backlog || (self.missed_at.is_some() && interval_ms <= AWAITED_INTERVAL_MS_MAX)
     }
 }
@@ -72,12 +77,14 @@ impl ScrapeProgress for ProgressService {
             is_handing_over: targets.handed_over.iter().any(|status| status.strong_count() > 0),
             is_starting: !targets.is_complete || self.session.membership().is_none(),
             behind_targets: 0,
+            backlog_ms: 0,
         };
         let now = Instant::now();
         for status in targets.active.values() {
             let progress = status.progress.lock();
             response.is_starting |= progress.is_unknown;
             response.behind_targets += u64::from(progress.is_behind(status.target.interval_ms, now));
+            response.backlog_ms = response.backlog_ms.max(progress.measure_backlog(now).as_millis() as u64);
         }
         Ok(Response::new(response))
     }

@@ -290,8 +290,14 @@ async fn query_rule(
 ) -> (RuleProgress, Result<Vec<QuerySample>, RulerError>) {
     let began = Instant::now();
     let began_ms = TimestampMs::now();
-    let (result, notes) = match queriers.evaluate(&group.rules[index], eval_ms - group.query_offset_ms).await
-    {
+    let query = queriers.evaluate(&group.rules[index], eval_ms - group.query_offset_ms);
+    // A rule without selectors, such as `Watchdog`, lacks no samples.
+    let response = if group.inputs.rules[index].is_heartbeat {
+        query.await
+    } else {
+        queriers.backlog.guard(query).await
+    };
+    let (result, notes) = match response {
         Ok((samples, notes)) => (Ok(samples), notes),
         Err(error) => (Err(error), ResultNotes::default()),
     };

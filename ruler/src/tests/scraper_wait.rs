@@ -1,9 +1,11 @@
 //! After a stop, rules wait until the scrapers have caught up.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cluster::MemberRole;
+use model::ErrorKind;
+use proto::error::status;
 use proto::scrape::scrape_progress_server::{ScrapeProgress, ScrapeProgressServer};
 use proto::scrape::{ProgressRequest, ProgressResponse};
 use tonic::service::Routes;
@@ -15,13 +17,20 @@ const RULES: &str = "groups: [{name: g, rules: [{record: r, expr: up}, {alert: A
 
 struct ScriptedScraper {
     behind_targets: Arc<AtomicU64>,
+    /// The age of its backlog while a target is behind.
+    backlog_ms: u64,
 }
 
 #[tonic::async_trait]
 impl ScrapeProgress for ScriptedScraper {
     async fn get(&self, _: Request<ProgressRequest>) -> Result<Response<ProgressResponse>, Status> {
         let behind_targets = self.behind_targets.load(Ordering::Relaxed);
-        Ok(Response::new(ProgressResponse { state_version: u64::MAX, behind_targets, ..Default::default() }))
+        Ok(Response::new(ProgressResponse {
+            state_version: u64::MAX,
+            behind_targets,
+            backlog_ms: self.backlog_ms,
+            ..Default::default()
+        }))
     }
 }
 
@@ -29,11 +38,16 @@ impl ScrapeProgress for ScriptedScraper {
 async fn create_bench() -> (RulerBench, Arc<AtomicU64>) {
     let bench = RulerBench::new(RULES).await;
     bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 1.0)])).await;
+    let behind_targets = add_scraper(&bench, 0).await;
+    (bench, behind_targets)
+}
+
+async fn add_scraper(bench: &RulerBench, backlog_ms: u64) -> Arc<AtomicU64> {
     let behind_targets = Arc::new(AtomicU64::new(1));
-    let scraper = ScriptedScraper { behind_targets: Arc::clone(&behind_targets) };
+    let scraper = ScriptedScraper { behind_targets: Arc::clone(&behind_targets), backlog_ms };
     bench.serve_member(MemberRole::Scraper, "s", Routes::new(ScrapeProgressServer::new(scraper))).await;
     bench.raise_level().await;
-    (bench, behind_targets)
+    behind_targets
 }
 
 /// Runs a ruler until the alert fires, and lets some time pass without any.
@@ -100,4 +114,37 @@ async fn neither_a_new_group_nor_one_that_is_handed_over_waits() {
         "{times_ms:?}"
     );
     stop(second).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_the_outage_of_a_shard_results_count_once_the_backlog_is_stored() {
+    // Whether queries fail, the age of the backlog, after how many seconds it is stored, and after how many results count again.
+    for (queries_fail, backlog_ms, stored_after, resumed_after) in
+        [(true, 30_000, 40, 40), (true, 30_000, 200, 120), (true, 2_000, 40, 0), (false, 30_000, 40, 0)]
+    {
+        let bench = RulerBench::new(RULES).await;
+        let is_away = Arc::new(AtomicBool::new(false));
+        let is_failing = Arc::clone(&is_away);
+        let script = move |_: &str, _: i64| match is_failing.load(Ordering::Relaxed) {
+            true => Err(status(ErrorKind::Unavailable, "shard 1 has no leader")),
+            false => Ok(vec![(set(&[]), 1.0)]),
+        };
+        bench.add_querier("q", script).await;
+        let behind_targets = add_scraper(&bench, backlog_ms).await;
+        let (context, ruler) = bench.start("r").await;
+        until(|| ruler.groups()[0].rules[1].state() == "firing").await;
+        is_away.store(queries_fail, Ordering::Relaxed);
+        pass_seconds(150).await;
+
+        is_away.store(false, Ordering::Relaxed);
+        let returned_ms = now_ms();
+        pass_seconds(stored_after).await;
+        assert_eq!(ruler.groups()[0].rules[1].state(), "firing");
+        behind_targets.store(0, Ordering::Relaxed);
+        pass_seconds(5).await;
+        let first_ms = bench.list_times("r").into_iter().find(|time_ms| *time_ms > returned_ms);
+        let waited_ms = first_ms.expect("rules go on") - returned_ms;
+        assert!((0..3000).contains(&(waited_ms - resumed_after * 1000)), "{backlog_ms}: {waited_ms}");
+        stop(context).await;
+    }
 }
