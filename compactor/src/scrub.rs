@@ -39,6 +39,8 @@ impl ScrubWorker {
         let mut last_ms = TimestampMs::now();
         // Bounded by the number of active blocks.
         let mut due: BTreeSet<BlockId> = BTreeSet::new();
+        // The empty state has no blocks, so those that are due meanwhile would wait for a whole interval.
+        self.session.wait_joined().await;
         loop {
             tokio::time::sleep(self.config.interval.min(interval)).await;
             let now_ms = TimestampMs::now();

@@ -144,6 +144,10 @@ impl CutterProgress {
 impl WindowCutter {
     /// Runs until shutdown.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), crate::IngesterError> {
+        // By the empty state, no window is published yet, and the cluster is at level 0.
+        if shutdown.run_until_cancelled(self.session.wait_known()).await.is_none() {
+            return Ok(());
+        }
         let round =
             Duration::from_millis(self.settings.block_duration_ms as u64 / 100).clamp(ROUND_MIN, ROUND_MAX);
         let mut sealed = self.replica.sealed();

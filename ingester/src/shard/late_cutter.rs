@@ -55,6 +55,8 @@ impl LateCutter {
     }
 
     async fn reconcile(&self) {
+        // By the empty state, no late block is published yet.
+        self.cutter.session.wait_known().await;
         let replica = &self.cutter.replica;
         let shard = replica.shard;
         let mut check = self.cutter.session.alarm_check(Alarm::NoBlockPublished, self.cutter.alarm_delay());
@@ -109,10 +111,7 @@ impl LateCutter {
         full_disks: FullDiskTimer,
     ) -> Result<(), StepError> {
         let WindowCutter { replica, session, settings, .. } = &self.cutter;
-        let Ok(published) = session.known_state().map(|state| state.catalogue.published_late(replica.shard))
-        else {
-            return Ok(());
-        };
+        let published = session.state().catalogue.published_late(replica.shard);
         let FillingProgress { samples, began, grew } = progress;
         let is_old = began.elapsed() >= Duration::from_millis(settings.block_duration_ms as u64 / AGE_PART);
         let is_done = samples >= QUIET_SAMPLES_MIN && grew.elapsed() >= QUIET;
