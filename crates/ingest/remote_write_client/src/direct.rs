@@ -2,6 +2,7 @@
 //!
 //! A proxy or a broken backend also answers 400. So stored samples count as refused only if the response has counts of written samples,
 //! or if the probes that follow it are all accepted. A probe has no samples, so nothing that was partly stored is sent twice.
+//! Probes miss a fault that has already passed, so a request of which surely nothing was stored is then sent once more.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -158,10 +159,15 @@ impl DirectClient {
         let unsendable = total - items.len() as u64;
         let bytes = encoder(message, &items);
         let mut result = self.exchange(message, &bytes).await;
-        if self.config.is_from_storage
-            && let SendResult::Refused(reason, None) = result
-        {
-            result = self.confirm_refusal(message, reason).await;
+        if self.config.is_from_storage {
+            result = match result {
+                SendResult::Refused(reason, None) => self.confirm_refusal(message, reason).await,
+                SendResult::NothingStored(reason) => match self.confirm_refusal(message, reason).await {
+                    SendResult::Refused(..) => self.exchange(message, &bytes).await,
+                    failure => failure,
+                },
+                other => other,
+            };
         }
         if matches!(result, SendResult::UnknownMessage(_)) {
             result = self.fall_back(result, &bytes).await;
@@ -175,6 +181,7 @@ impl DirectClient {
             }
             SendResult::Stored(_) => return DeliveryOutcome::Stored,
             SendResult::Refused(reason, written) => (reason, written.unwrap_or_default()),
+            SendResult::NothingStored(reason) => (reason, 0),
             SendResult::Later(reason, retry_after) => return DeliveryOutcome::Failed { reason, retry_after },
             SendResult::UnknownMessage(reason) => {
                 return DeliveryOutcome::Failed { reason, retry_after: None };
@@ -190,7 +197,7 @@ impl DirectClient {
         while self.probes.lock().accepted < needed {
             match self.exchange(message, &probe).await {
                 SendResult::Stored(_) => self.probes.lock().accepted += 1,
-                SendResult::Refused(reason, _) => {
+                SendResult::Refused(reason, _) | SendResult::NothingStored(reason) => {
                     self.probes.lock().last_refused = Some(Instant::now());
                     let reason = format!("even a request without samples is refused: {reason}");
                     return SendResult::Later(reason, None);
@@ -228,7 +235,9 @@ impl DirectClient {
                 result
             }
             // This refusal is not confirmed yet.
-            SendResult::Refused(reason, None) => SendResult::Later(reason, None),
+            SendResult::Refused(reason, None) | SendResult::NothingStored(reason) => {
+                SendResult::Later(reason, None)
+            }
             _ => result,
         }
     }

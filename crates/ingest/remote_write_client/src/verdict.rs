@@ -38,6 +38,8 @@ pub(super) enum SendResult {
     Stored(Option<u64>),
     /// The samples are refused, except for as many as the receiver reports as written.
     Refused(String, Option<u64>),
+    /// The request is refused, perhaps by a proxy, and none of it is stored.
+    NothingStored(String),
     /// A retry may succeed; the receiver may have said when.
     Later(String, Option<Duration>),
     /// The receiver does not know this message: nothing is stored.
@@ -71,7 +73,12 @@ pub(super) fn judge(response: WriteResponse, message: RemoteWriteMessage, policy
         (RetryPolicy::Queued { retries_429 }, StatusCode::TOO_MANY_REQUESTS) => !retries_429,
         (RetryPolicy::Queued { .. }, _) => !status.is_server_error(),
     };
-    if is_final { SendResult::Refused(reason, written) } else { SendResult::Later(reason, after) }
+    match written {
+        _ if !is_final => SendResult::Later(reason, after),
+        // No receiver answers with a page, and in 2.0 missing counts mean that nothing was written.
+        None if is_page || message == RemoteWriteMessage::V2 => SendResult::NothingStored(reason),
+        _ => SendResult::Refused(reason, written),
+    }
 }
 
 #[cfg(test)]
@@ -91,7 +98,7 @@ mod tests {
             (V2, 415, None, "use 1.0", "use 1.0"),
             (V1, 415, None, "refused", "retry"),
             (V2, 400, Some(2), "refused but 2", "refused but 2"),
-            (V2, 400, None, "refused", "refused"),
+            (V2, 400, None, "none stored", "none stored"),
             (V1, 400, None, "refused", "refused"),
             (V1, 409, None, "refused", "refused"),
             (V1, 401, None, "refused", "retry"),
@@ -107,6 +114,7 @@ mod tests {
                     SendResult::Stored(Some(count)) => format!("{count} stored"),
                     SendResult::Refused(_, None) => "refused".to_owned(),
                     SendResult::Refused(_, Some(count)) => format!("refused but {count}"),
+                    SendResult::NothingStored(_) => "none stored".to_owned(),
                     SendResult::Later(..) => "retry".to_owned(),
                     SendResult::UnknownMessage(_) => "use 1.0".to_owned(),
                 }
