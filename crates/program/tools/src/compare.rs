@@ -8,6 +8,8 @@
 //!
 //! Two servers scrape at different moments, so their samples are never equal. A difference therefore counts only if it lasts for
 //! [`LASTING_STEPS`] steps. `docs/design/program.md` has the reasons.
+//!
+//! If one server gets its samples from the other, they must be equal, and [`samples`] is the only check.
 
 mod alerts;
 mod answers;
@@ -23,6 +25,7 @@ mod outputs;
 mod queries;
 mod report;
 mod rules;
+mod samples;
 mod servers;
 mod settings;
 mod targets;
@@ -31,7 +34,7 @@ mod yaml;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
-use model::TimestampMs;
+use model::{TimeRange, TimestampMs};
 use serde_json::Value;
 use server::fatal::FatalError;
 
@@ -96,6 +99,9 @@ pub(crate) fn run(flags: &CompareFlags) -> Result<(), FatalError> {
     if flags.old_url == flags.new_url && flags.old_http_file == flags.new_http_file {
         report.add_unknown(CompareCheck::Settings, "the servers", "OLD and NEW are the same URL");
     }
+    if flags.samples_start.is_some_and(|start| start.ms >= flags.samples_end.ms) {
+        return Err(FatalError::usage("--samples.start is not before --samples.end"));
+    }
     let queries = queries::read_all(flags, &mut report)?;
     let files = files::read_both(flags)?;
     crate::tools::print(async |out| {
@@ -135,6 +141,10 @@ async fn run_checks(
     mut report: ComparisonReport,
 ) -> ComparisonReport {
     let flags = comparison.flags;
+    if let Some(start) = flags.samples_start {
+        samples::compare(&comparison, TimeRange::new(start.ms, flags.samples_end.ms), &mut report).await;
+        return report;
+    }
     let runs = |check| !flags.skipped.contains(&check);
     if runs(CompareCheck::Settings) {
         settings::compare(&comparison, &mut report);

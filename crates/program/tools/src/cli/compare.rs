@@ -8,6 +8,7 @@ use serde::Serialize;
 use server::cli::duration;
 
 use super::OutputFormat;
+use super::span_time::SpanTime;
 
 /// A part of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
@@ -82,6 +83,12 @@ pub struct CompareFlags {
     /// The series that stand for the history
     #[arg(long = "history-selector", value_name = "SELECTOR", default_value = "up")]
     pub(crate) history_selector: String,
+    /// NEW gets its samples from OLD: instead of the other checks, count those that it lacks since this time or age
+    #[arg(long = "samples.start", value_name = "TIME", value_parser = SpanTime::parse, conflicts_with_all = ["is_final", "query_files", "dashboards", "old_config_file", "skipped"])]
+    pub(crate) samples_start: Option<SpanTime>,
+    /// Until when they are counted; later ones may still be on their way
+    #[arg(long = "samples.end", value_name = "TIME", value_parser = SpanTime::parse, default_value = "1m", requires = "samples_start")]
+    pub(crate) samples_end: SpanTime,
     /// Checks to leave out, separated by commas
     #[arg(long = "skip", value_name = "CHECK", value_enum, value_delimiter = ',')]
     pub(crate) skipped: Vec<CompareCheck>,

@@ -24,6 +24,7 @@ pub(super) enum Cause {
     TargetMissing,
     TargetDown,
     SeriesMissing,
+    SamplesMissing,
     RetentionShorter,
     ConfigNotApplied,
     OutputsDiffer,
@@ -68,6 +69,9 @@ impl Cause {
             Self::TargetDown => "NEW cannot scrape targets: check credentials, limits and network policies",
             Self::SeriesMissing => {
                 "NEW lacks series: check metric_relabel_configs, limits, and who pushes them"
+            }
+            Self::SamplesMissing => {
+                "NEW lacks samples: check its push rules and limits, then run norn admin resend"
             }
             Self::OutputsDiffer => {
                 "Other systems are connected differently: copy alerting, remote_write and remote_read, or give --skip=outputs"
