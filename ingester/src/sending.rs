@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use cluster::ClusterLevel;
 use consensus::ConsensusError;
-use proto::control::ReceiverProgress;
+use proto::control::{ReceiverProgress, SkippedTimes};
 use remote_write_client::DirectClient;
 use tokio::sync::watch;
 
@@ -67,12 +67,16 @@ impl ConfiguredReceivers {
         let configured = self.0.borrow().clone();
         let mut progress = Vec::new();
         for (name, position) in &replica.positions().borrow().0 {
+            let spans = position.skipped.as_slice().iter();
             progress.push(ReceiverProgress {
                 name: name.clone(),
                 is_removed: configured.as_ref().is_some_and(|clients| !clients.contains_key(name)),
                 waiting_since_ms: position.waiting_since_ms().map(|since_ms| since_ms.0),
-                skipped_from_ms: position.skipped.map(|span| span.start.0),
-                skipped_until_ms: position.skipped.map(|span| span.end.0),
+                skipped_from_ms: position.skipped.extent().map(|span| span.start.0),
+                skipped_until_ms: position.skipped.extent().map(|span| span.end.0),
+                skipped: spans
+                    .map(|span| SkippedTimes { from_ms: span.start.0, until_ms: span.end.0 })
+                    .collect(),
                 resend_from_ms: position.resend_rest().map(|span| span.start.0),
                 resend_until_ms: position.resend_rest().map(|span| span.end.0),
             });
@@ -84,6 +88,20 @@ impl ConfiguredReceivers {
         }
         progress
     }
+}
+
+/// Lets a position keep its skipped spans apart, if the cluster's level allows that. Call it before an entry that changes them.
+async fn separate_skips(
+    replica: &ShardReplica,
+    receiver: &str,
+    level: ClusterLevel,
+) -> Result<(), ConsensusError> {
+    let is_separate =
+        replica.positions().borrow().0.get(receiver).is_some_and(|position| position.skipped.is_separate);
+    if !is_separate && level >= ClusterLevel::SEPARATE_SKIPS {
+        propose_change(replica, receiver, PositionChange::SeparateSkips).await?;
+    }
+    Ok(())
 }
 
 /// Commits a change, and returns its log index.

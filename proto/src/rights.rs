@@ -85,6 +85,7 @@ const RIGHTS: [(&[&str], &[&str]); 10] = [
             "/norn.control.v1.Control/HoldLevel",
             "/norn.control.v1.Digests/Get",
             "/norn.control.v1.Digests/Take",
+            "/norn.control.v1.Sending/Acknowledge",
             "/norn.control.v1.Sending/Resend",
             "/norn.control.v1.Sending/Skip",
             "/norn.raft.v1.Raft/Call",

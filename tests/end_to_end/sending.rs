@@ -25,7 +25,7 @@ const SERIES: usize = 40;
 const WINDOW_MS: i64 = 5000;
 
 /// Returns an entry of `remote_write`. Samples older than `age_limit` are skipped, unless that is `0s`.
-fn receiver(name: &str, address: &str, age_limit: &str) -> Value {
+pub(crate) fn receiver(name: &str, address: &str, age_limit: &str) -> Value {
     json!({
         "name": name,
         "url": format!("http://{address}/api/v1/write"),
@@ -79,7 +79,7 @@ async fn wait_for_metric(api: &ApiClient, line: &str) {
 }
 
 /// Waits until a part of the first shard's list of receivers has a value.
-async fn wait_for_status(api: &ApiClient, pointer: &str, expected: Option<Value>) {
+pub(crate) async fn wait_for_status(api: &ApiClient, pointer: &str, expected: Option<Value>) {
     until("the status of the receivers", async || {
         let status = api.data("/api/v1/status/cluster", &[]).await?;
         let replica = &status["shards"][0]["replicas"][0];
@@ -305,6 +305,32 @@ async fn one_broken_backend_of_three_skips_nothing() {
     assert_eq!(stored.load(Ordering::Relaxed), SERIES);
 }
 
+#[tokio::test]
+async fn a_single_refusal_that_stored_nothing_skips_nothing() {
+    for (message, refusal) in [
+        ("prometheus.WriteRequest", "<html><title>the proxy's page</title>"),
+        ("io.prometheus.write.v2.Request", "bad request"),
+    ] {
+        let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
+        let url = format!("http://{}/api/v1/write", hub.address);
+        let requests = Arc::new(AtomicUsize::new(0));
+        let answer = move |headers: axum::http::HeaderMap, body: Bytes| async move {
+            if requests.fetch_add(1, Ordering::Relaxed) == 0 {
+                return (StatusCode::BAD_REQUEST, Html(refusal)).into_response();
+            }
+            pass_on(url, headers, body).await
+        };
+        let mut entry = receiver("hub", &serve(Router::new().fallback(answer)).await, "0s");
+        entry["protobuf_message"] = json!(message);
+        entry["metadata_config"] = json!({"send": false});
+        let config = configure(near.path(), "east", &[entry]);
+        let norn = NornProcess::standalone(near.path(), free_ports(1), &[&config]).await;
+        let time_ms = write(&RemoteWriter::new(&norn.address), exact_now_ms()).await;
+        wait_for_samples(&hub.api(), &[time_ms]).await;
+    }
+}
+
 /// Answers as a Prometheus without native histograms does.
 async fn refuse_histograms(body: Bytes) -> (StatusCode, &'static str) {
     let request = decode(&body).expect("remote write 1.0");
@@ -412,20 +438,23 @@ async fn wait_for_log(norn: &NornProcess, text: &str) {
     .await;
 }
 
+async fn pass_on(url: String, headers: axum::http::HeaderMap, body: Bytes) -> axum::response::Response {
+    let request = reqwest::Client::new().post(url).headers(headers).body(body);
+    let response = request.send().await.expect("the hub runs");
+    (response.status(), response.headers().clone(), response.bytes().await.expect("a body")).into_response()
+}
+
 /// Starts a proxy before a hub. It answers with the returned status itself, unless that is 0.
 async fn start_proxy(hub: &NornProcess) -> (String, Arc<AtomicU16>) {
     let status = Arc::new(AtomicU16::new(0));
     let shared = Arc::clone(&status);
     let url = format!("http://{}/api/v1/write", hub.address);
-    let client = reqwest::Client::new();
     let answer = move |headers: axum::http::HeaderMap, body: Bytes| async move {
         if let Ok(own) = StatusCode::from_u16(shared.load(Ordering::Relaxed)) {
             let page = if own == StatusCode::ACCEPTED { "" } else { "<html><title>the proxy's page</title>" };
             return (own, Html(page)).into_response();
         }
-        let response = client.post(url).headers(headers).body(body).send().await.expect("the hub runs");
-        (response.status(), response.headers().clone(), response.bytes().await.expect("a body"))
-            .into_response()
+        pass_on(url, headers, body).await
     };
     (serve(Router::new().fallback(answer)).await, status)
 }
@@ -505,7 +534,7 @@ async fn a_time_that_is_surely_a_mistake_is_refused() {
         ("--start=1772352000000", "milliseconds"),
         ("--start=2026-03-01 --end=2026-03-01", "give the next day"),
     ] {
-        for order in ["resend", "skip"] {
+        for order in ["resend", "skip", "acknowledge"] {
             let mut command = norn_command();
             command.args(["admin", order, "hub", &address]).args(times.split(' '));
             let error = run_command(command).await.expect_err(times);
@@ -564,6 +593,39 @@ async fn a_span_is_skipped_and_sent_again_in_all_shards() {
     link.set(LinkQuality::Open(Duration::ZERO));
     ingesters.iter().for_each(|name| cluster.begin_again(name));
     wait_for_samples(&hub.api(), &times_ms).await;
+}
+
+#[tokio::test]
+async fn skipped_spans_stay_apart_until_their_loss_is_acknowledged() {
+    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
+    let config = configure(near.path(), "east", &[receiver("hub", &hub.address, "0s")]);
+    let grpc = format!("127.0.0.1:{}", free_ports(1));
+    let flags = [config.as_str(), &format!("--grpc.listen-address={grpc}")];
+    let port = free_ports(1);
+    let norn = NornProcess::standalone(near.path(), port, &flags).await;
+    let first_ms = exact_now_ms() - 60_000;
+    let last_ms = first_ms + 40_000;
+    for time_ms in [first_ms, last_ms] {
+        // The hub has another value, and refuses this one.
+        for (address, value) in [(&hub.address, 1.0), (&norn.address, 2.0)] {
+            let written = [series("conflict", &[("region", "east")], vec![(time_ms, value)])];
+            until("an acknowledgement", async || RemoteWriter::new(address).write(&written).await).await;
+        }
+        wait_for_status(&norn.api(), "/0/skipped/1", Some(json!(time_ms))).await;
+    }
+    let both = json!([[first_ms, first_ms], [last_ms, last_ms]]);
+    wait_for_status(&norn.api(), "/0/skippedSpans", Some(both)).await;
+    run_order(&grpc, "resend hub", first_ms + 1000, last_ms - 1000)
+        .await
+        .expect("nothing is missing between them");
+
+    run_order(&grpc, "acknowledge hub", first_ms - 1000, first_ms + 1000).await.expect("an order");
+    drop(norn);
+    let norn = NornProcess::standalone(near.path(), port, &flags).await;
+    wait_for_status(&norn.api(), "/0/skipped", Some(json!([last_ms, last_ms]))).await;
+    run_order(&grpc, "acknowledge hub", first_ms, last_ms + 1000).await.expect("an order");
+    wait_for_status(&norn.api(), "/0/skipped", None).await;
 }
 
 #[tokio::test]

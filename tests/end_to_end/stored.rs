@@ -18,6 +18,7 @@
 
 mod delta_origins;
 mod held_alert;
+mod skipped_spans;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -47,7 +47,7 @@ LEFT_OUT = [
     # Their request is a compiled query. The queries of other calls pass through the first.
     r"/norn\..*\.(Store|Clusters)/Evaluate",
     # They name one small thing, which would have to exist.
-    r"POST .*/\{id\}/cancel|GET /assets/.*|/norn\..*\.(Digests/Get|Sending/(Resend|Skip))",
+    r"POST .*/\{id\}/cancel|GET /assets/.*|/norn\..*\.(Digests/Get|Sending/(Acknowledge|Resend|Skip))",
     # Norn has no snapshots.
     ".* /api/v1/admin/tsdb/snapshot",
 ]

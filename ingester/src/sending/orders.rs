@@ -1,8 +1,7 @@
-//! Serves `norn admin resend` and `norn admin skip`: it checks an order, and commits it to a shard's log.
+//! Serves `norn admin resend`, `skip` and `acknowledge`: it checks an order, and commits it to a shard's log.
 
 use std::sync::Arc;
 
-use cluster::ClusterLevel;
 use control::{ControlFeed, consensus_status};
 use model::{ErrorKind, ShardId, TimestampMs};
 use peers::PeerAddresses;
@@ -13,7 +12,7 @@ use remote_write_client::format_time;
 use tonic::{Request, Response, Status};
 use tracing::info;
 
-use super::{ConfiguredReceivers, propose_change};
+use super::{ConfiguredReceivers, propose_change, separate_skips};
 use crate::shard::HostedShards;
 use crate::shard::positions::{PositionChange, SendPosition};
 use crate::shard::proposer::prepare_entry;
@@ -33,13 +32,15 @@ impl SendingService {
     async fn commit(
         &self,
         request: SpanRequest,
+        order: &'static str,
         to_change: fn(TimestampMs, TimestampMs) -> PositionChange,
     ) -> Result<Response<SpanResponse>, Status> {
         let SpanRequest { shard, receiver, start_ms, end_ms } = request;
         let change = to_change(TimestampMs(start_ms), TimestampMs(end_ms));
         let replica = self.shards.get(ShardId(shard)).ok_or_else(|| not_leader(None))?;
-        let needed = ClusterLevel::SEND_ORDERS;
-        if self.feed.state().level < needed {
+        let level = self.feed.state().level;
+        let needed = change.needs();
+        if level < needed {
             return Err(status(ErrorKind::Unavailable, format!("this needs cluster level {needed}")));
         }
         let refusal = |error| consensus_status(&error, |node| self.addresses.get(node));
@@ -58,8 +59,8 @@ impl SendingService {
             );
             return Err(status(ErrorKind::LimitExceeded, text));
         }
+        separate_skips(&replica, &receiver, level).await.map_err(refusal)?;
         let index = propose_change(&replica, &receiver, change).await.map_err(refusal)?;
-        let order = if matches!(change, PositionChange::Skip(..)) { "skip" } else { "resend" };
         let [start, end] = [start_ms, end_ms].map(TimestampMs).map(format_time);
         info!(shard, remote = receiver, order, start, end, "an operator has changed what is sent");
         Ok(Response::new(SpanResponse { index }))
@@ -69,10 +70,14 @@ impl SendingService {
 #[tonic::async_trait]
 impl Sending for SendingService {
     async fn resend(&self, request: Request<SpanRequest>) -> Result<Response<SpanResponse>, Status> {
-        self.commit(request.into_inner(), PositionChange::Resend).await
+        self.commit(request.into_inner(), "resend", PositionChange::Resend).await
     }
 
     async fn skip(&self, request: Request<SpanRequest>) -> Result<Response<SpanResponse>, Status> {
-        self.commit(request.into_inner(), PositionChange::Skip).await
+        self.commit(request.into_inner(), "skip", PositionChange::Skip).await
+    }
+
+    async fn acknowledge(&self, request: Request<SpanRequest>) -> Result<Response<SpanResponse>, Status> {
+        self.commit(request.into_inner(), "acknowledge", PositionChange::Acknowledge).await
     }
 }

@@ -19,9 +19,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::metrics::ReceiverLabel;
-use super::propose_change;
 use super::slice::RoundSlice;
 use super::supervisor::ShardSending;
+use super::{propose_change, separate_skips};
 use crate::IngesterError;
 use crate::shard::positions::{PositionChange, SendPosition, SendRound};
 
@@ -214,6 +214,8 @@ impl ReceiverSender {
             if let Some(SkippedSpan { times, reason }) = &skipped {
                 self.shard.metrics.skipped_spans.get_or_create(&self.label).inc();
                 warn!(shard = %replica.shard, remote, start = format_time(times.start), end = format_time(times.end), reason, "stored samples skipped in remote write");
+                let level = self.shard.feed.state().level;
+                separate_skips(replica, remote, level).await?;
             }
             let skipped = skipped.map(|span| (span.times.start, span.times.end));
             propose_change(replica, remote, PositionChange::Advance { round: round.index, next_ms, skipped })

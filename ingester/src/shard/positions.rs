@@ -9,6 +9,7 @@
 //! The bytes are specified in `docs/formats/shard-log.md`.
 
 mod orders;
+mod skipped;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -19,7 +20,8 @@ use head::StoredSample;
 use model::{TimeRange, TimeRanges, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use super::unsent::{UnsentSpans, cover, read_numbers, write_numbers};
+use self::skipped::SkippedSpans;
+use super::unsent::{UnsentSpans, read_numbers, write_numbers};
 
 /// How many series a table of spans may have beyond those of the head: some leave the head before they are sent.
 const SPARE_SERIES: usize = 10_000;
@@ -49,6 +51,10 @@ pub(crate) enum PositionChange {
     Skip(TimestampMs, TimestampMs),
     /// Only 0.7.0 writes this, when a receiver has reported how many samples it has written.
     ExpectCounts,
+    /// From here on the skipped spans stay apart, instead of becoming one.
+    SeparateSkips,
+    /// Accepts the loss of what was skipped between two times, so that it is no longer reported.
+    Acknowledge(TimestampMs, TimestampMs),
 }
 
 impl PositionChange {
@@ -57,6 +63,7 @@ impl PositionChange {
         match self {
             Self::Add | Self::Remove | Self::Begin | Self::Advance { .. } => ClusterLevel::SEND_POSITIONS,
             Self::Resend(..) | Self::Skip(..) | Self::ExpectCounts => ClusterLevel::SEND_ORDERS,
+            Self::SeparateSkips | Self::Acknowledge(..) => ClusterLevel::SEPARATE_SKIPS,
         }
     }
 }
@@ -96,8 +103,7 @@ pub(crate) struct SendPosition {
     pub(crate) resend: Option<SendRound>,
     /// Only 0.7.0 acts on this. It is kept so that replicas of both releases have the same state.
     pub(crate) expects_counts: bool,
-    /// Covers all samples that were skipped or refused, and have not become due again.
-    pub(crate) skipped: Option<TimeRange>,
+    pub(crate) skipped: SkippedSpans,
     /// Whether a part of any round, other than a resend, is done.
     pub(crate) has_advanced: bool,
 }
@@ -126,14 +132,17 @@ impl SendPosition {
         let slot = if is_resend { &mut self.resend } else { &mut self.round };
         let Some(round) = slot.take_if(|round| round.index == index) else { return };
         *slot = next_ms.map(|next_ms| SendRound { next_ms: next_ms.max(round.next_ms), ..round });
-        self.skipped = self.skipped.into_iter().chain(skipped).reduce(cover);
+        if let Some(times) = skipped {
+            self.skipped.insert(times);
+        }
         self.has_advanced |= !is_resend;
     }
 
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        let flags = [self.has_advanced, self.skipped.is_some(), self.round.is_some(), self.waiting.is_some()];
+        let skipped = self.skipped.extent();
+        let flags = [self.has_advanced, skipped.is_some(), self.round.is_some(), self.waiting.is_some()];
         out.write_all(&flags.map(u8::from))?;
-        if let Some(skipped) = self.skipped {
+        if let Some(skipped) = skipped {
             write_numbers(out, [skipped.start.0, skipped.end.0])?;
         }
         if let Some(round) = &self.round {
@@ -147,7 +156,7 @@ impl SendPosition {
         let mut position = Self { has_advanced, ..Self::default() };
         if has_skipped {
             let [start_ms, end_ms] = read_numbers(input)?;
-            position.skipped = Some(TimeRange::from_ms(start_ms, end_ms));
+            position.skipped.insert(TimeRange::from_ms(start_ms, end_ms));
         }
         position.round = has_round.then(|| SendRound::read(input)).transpose()?;
         position.waiting = has_waiting.then(|| UnsentSpans::read(input)).transpose()?;
@@ -168,6 +177,10 @@ impl SendPositions {
             }
             (PositionChange::Skip(start, end), Some(position)) => position.skip(TimeRange::new(start, end)),
             (PositionChange::ExpectCounts, Some(position)) => position.expects_counts = true,
+            (PositionChange::SeparateSkips, Some(position)) => position.skipped.is_separate = true,
+            (PositionChange::Acknowledge(start, end), Some(position)) => {
+                position.skipped.remove(TimeRange::new(start, end));
+            }
             (PositionChange::Advance { round, next_ms, skipped }, Some(position)) => {
                 position.advance(round, next_ms, skipped.map(|(start, end)| TimeRange::new(start, end)));
             }

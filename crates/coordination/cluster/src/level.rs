@@ -140,6 +140,8 @@ impl ClusterLevel {
     pub const MISSING_METRICS: Self = Self(8);
     /// Since this level a position has spans to send again or to skip, and knows whether its receiver reports counts.
     pub const SEND_ORDERS: Self = Self(8);
+    /// Since this level a position keeps its skipped spans apart, and an operator can acknowledge their loss.
+    pub const SEPARATE_SKIPS: Self = Self(9);
     /// Since this level a series with only late samples stays out of the main head.
     pub const LATE_SERIES: Self = Self(8);
     /// Since this level the alert state says up to which slot the recording rules of a group are stored.

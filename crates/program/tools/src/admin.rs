@@ -49,6 +49,7 @@ pub(crate) fn run(flags: &AdminFlags) -> Result<(), FatalError> {
             AdminCommand::Receivers => admin.show(out, tables::receivers).await,
             AdminCommand::Resend(flags) => spans::resend(&admin, flags, out).await,
             AdminCommand::Skip(flags) => spans::skip(&admin, flags, out).await,
+            AdminCommand::Acknowledge(flags) => spans::acknowledge(&admin, flags, out).await,
             AdminCommand::HaPairs => tables::ha_pairs(&querier::ha_pairs(&admin.contact.state().await?))
                 .print(out, flags.cluster.output),
             AdminCommand::Transfer(flags) => admin.transfer(flags, out).await,

@@ -26,6 +26,8 @@ const SNAPSHOT_FORMAT_STRICT: u8 = 7;
 const SNAPSHOT_FORMAT_POSITIONS: u8 = 8;
 /// The version of a snapshot whose positions have resends or skips, or expect counts.
 const SNAPSHOT_FORMAT_ORDERS: u8 = 9;
+/// The version of a snapshot whose positions keep their skipped spans apart.
+const SNAPSHOT_FORMAT_SKIPPED: u8 = 10;
 /// The longest limits that a snapshot may hold; longer ones are damaged.
 const LIMITS_BYTES_MAX: u32 = 16 << 20;
 
@@ -37,6 +39,7 @@ impl ShardMachine {
         let strict = self.shared.head.load().strict_state();
         let positions = self.shared.positions.borrow();
         let format = match late.window_ms {
+            Some(_) if positions.has_separate_skips() => SNAPSHOT_FORMAT_SKIPPED,
             Some(_) if positions.has_orders() => SNAPSHOT_FORMAT_ORDERS,
             Some(_) if !positions.0.is_empty() => SNAPSHOT_FORMAT_POSITIONS,
             Some(_) if strict.is_some() => SNAPSHOT_FORMAT_STRICT,
@@ -68,6 +71,9 @@ impl ShardMachine {
         if format >= SNAPSHOT_FORMAT_ORDERS {
             positions.write_orders(&mut between)?;
         }
+        if format >= SNAPSHOT_FORMAT_SKIPPED {
+            positions.write_skipped(&mut between)?;
+        }
         if format >= SNAPSHOT_FORMAT_LATE {
             late.write(&mut between)?;
         }
@@ -83,7 +89,9 @@ impl ShardMachine {
     ) -> io::Result<()> {
         let mut header = [0; 34];
         input.read_exact(&mut header)?;
-        let has_orders = header[0] == SNAPSHOT_FORMAT_ORDERS && self.level >= ClusterLevel::SEND_ORDERS;
+        let has_skipped = header[0] == SNAPSHOT_FORMAT_SKIPPED && self.level >= ClusterLevel::SEPARATE_SKIPS;
+        let has_orders =
+            has_skipped || (header[0] == SNAPSHOT_FORMAT_ORDERS && self.level >= ClusterLevel::SEND_ORDERS);
         let has_positions = has_orders
             || (header[0] == SNAPSHOT_FORMAT_POSITIONS && self.level >= ClusterLevel::SEND_POSITIONS);
         let is_strict = has_positions
@@ -125,6 +133,9 @@ impl ShardMachine {
             if has_positions { SendPositions::read(input)? } else { SendPositions::default() };
         if has_orders {
             positions.read_orders(input)?;
+        }
+        if has_skipped {
+            positions.read_skipped(input)?;
         }
         let late = has_late.then(|| LateHeads::read(input, |input| read_head(HeadConfig::LATE, input)));
         let late = late.transpose()?.unwrap_or_default();

@@ -1,12 +1,13 @@
-//! An operator's orders to send a span again or to skip one, and the part of a snapshot that holds them.
+//! An operator's orders to send a span again or to skip one, and the parts of a snapshot that hold their results.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use model::{TimeRange, TimeRanges, TimestampMs};
 
+use super::skipped::{SkippedSpans, read_spans, write_spans};
 use super::{SendPosition, SendPositions, SendRound, read_flags};
-use crate::shard::unsent::{UnsentSpans, cover, read_numbers, write_numbers};
+use crate::shard::unsent::{UnsentSpans, cover};
 
 impl SendPosition {
     /// Returns what is left of the resend.
@@ -24,8 +25,8 @@ impl SendPosition {
         let times = self.resend_rest().map_or(times, |rest| cover(rest, times));
         let spans = Arc::new(UnsentSpans::for_all_series(times));
         self.resend = Some(SendRound { index, next_ms: times.start, spans, skips: TimeRanges::default() });
-        // These samples are due again. Those that are refused once more return to the skipped span.
-        self.skipped = self.skipped.and_then(|skipped| trim(skipped, times));
+        // These samples are due again. Those that are refused once more return to the skipped spans.
+        self.skipped.remove(times);
     }
 
     /// Only notes the times. The sender passes over them, and reports them like any other skipped span.
@@ -56,10 +57,7 @@ impl SendPositions {
         for position in self.0.values() {
             out.write_all(&[position.expects_counts, position.resend.is_some()].map(u8::from))?;
             position.resend.iter().try_for_each(|resend| resend.write(out))?;
-            for skips in position.list_skips().map(TimeRanges::as_slice) {
-                write_numbers(out, [skips.len() as i64])?;
-                skips.iter().try_for_each(|times| write_numbers(out, [times.start.0, times.end.0]))?;
-            }
+            position.list_skips().try_for_each(|skips| write_spans(out, skips))?;
         }
         Ok(())
     }
@@ -72,23 +70,27 @@ impl SendPositions {
             position.resend = has_resend.then(|| SendRound::read(input)).transpose()?;
             let rounds = position.round.iter_mut().chain(&mut position.resend);
             for skips in rounds.map(|round| &mut round.skips).chain([&mut position.waiting_skips]) {
-                let [count] = read_numbers(input)?;
-                for _ in 0..count as u64 {
-                    let [start_ms, end_ms] = read_numbers(input)?;
-                    skips.insert(TimeRange::from_ms(start_ms, end_ms));
-                }
+                *skips = read_spans(input)?;
             }
         }
         Ok(())
     }
-}
 
-/// Returns the smallest range that covers the times of `span` outside `removed`.
-fn trim(span: TimeRange, removed: TimeRange) -> Option<TimeRange> {
-    match (removed.contains(span.start), removed.contains(span.end)) {
-        (true, true) => None,
-        (true, false) => Some(TimeRange::new(removed.end + 1, span.end)),
-        (false, true) => Some(TimeRange::new(span.start, removed.start - 1)),
-        (false, false) => Some(span),
+    /// Returns whether a position keeps its skipped spans apart. [`Self::write`] only writes one that covers them.
+    pub(crate) fn has_separate_skips(&self) -> bool {
+        self.0.values().any(|position| position.skipped.is_separate)
+    }
+
+    /// Writes the skipped spans one by one.
+    pub(crate) fn write_skipped(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.0.values().try_for_each(|position| position.skipped.write(out))
+    }
+
+    /// Reads what [`Self::write_skipped`] wrote.
+    pub(crate) fn read_skipped(&mut self, input: &mut dyn Read) -> io::Result<()> {
+        for position in self.0.values_mut() {
+            position.skipped = SkippedSpans::read(input)?;
+        }
+        Ok(())
     }
 }

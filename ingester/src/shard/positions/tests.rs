@@ -156,14 +156,77 @@ fn orders_need_their_level_and_survive_a_snapshot() {
 
 #[test]
 fn a_second_resend_keeps_the_rest_of_the_first() {
-    let mut position = SendPosition { skipped: Some(TimeRange::from_ms(10, 50)), ..SendPosition::default() };
+    let mut position = SendPosition::default();
+    position.skipped.insert(TimeRange::from_ms(10, 50));
     position.begin_resend(1, TimeRange::from_ms(0, 30));
-    assert_eq!(position.skipped, Some(TimeRange::from_ms(31, 50)));
+    assert_eq!(position.skipped.extent(), Some(TimeRange::from_ms(31, 50)));
     position.advance(1, Some(TimestampMs(20)), None);
     position.begin_resend(2, TimeRange::from_ms(40, 60));
     // The sender of the first may not have noticed yet.
     position.advance(1, None, None);
-    assert_eq!((position.resend_rest(), position.skipped), (Some(TimeRange::from_ms(20, 60)), None));
+    assert_eq!((position.resend_rest(), position.skipped.extent()), (Some(TimeRange::from_ms(20, 60)), None));
     position.advance(2, None, None);
     assert_eq!(position, SendPosition::default());
+}
+
+fn list_skipped(skipped: &SkippedSpans) -> Vec<(i64, i64)> {
+    skipped.as_slice().iter().map(|span| (span.start.0, span.end.0)).collect()
+}
+
+#[test]
+fn skipped_spans_stay_apart_only_after_their_entry() {
+    let mut skipped = SkippedSpans::default();
+    skipped.insert(TimeRange::from_ms(10, 20));
+    skipped.insert(TimeRange::from_ms(80, 90));
+    skipped.remove(TimeRange::from_ms(30, 70));
+    assert_eq!(list_skipped(&skipped), [(10, 90)], "as in the logs of 0.7.0");
+
+    skipped.is_separate = true;
+    skipped.remove(TimeRange::from_ms(30, 70));
+    skipped.insert(TimeRange::from_ms(200, 200));
+    assert_eq!(list_skipped(&skipped), [(10, 29), (71, 90), (200, 200)]);
+    skipped.remove(TimeRange::ALL);
+    assert_eq!(skipped.extent(), None);
+}
+
+#[test]
+fn a_ninth_skipped_span_joins_the_nearest_two() {
+    let mut skipped = SkippedSpans::default();
+    skipped.is_separate = true;
+    for time_ms in [0, 100, 200, 210, 300, 400, 500, 600, 700] {
+        skipped.insert(TimeRange::from_ms(time_ms, time_ms));
+    }
+    assert_eq!(skipped.as_slice().len(), 8);
+    assert_eq!(list_skipped(&skipped)[..4], [(0, 0), (100, 100), (200, 210), (300, 300)]);
+}
+
+#[test]
+fn an_acknowledgement_needs_its_level_and_survives_a_snapshot() {
+    let mut shard = start_shard();
+    shard.append("live", &[10_100, 10_900]);
+    let round = begin_round(&mut shard).expect("samples wait").index;
+    let skipped = Some((TimestampMs(10_100), TimestampMs(10_900)));
+    shard.apply(&command(PositionChange::Advance { round, next_ms: None, skipped }));
+    for (change, json) in [
+        (PositionChange::SeparateSkips, r#"["far","separate_skips"]"#),
+        (
+            PositionChange::Acknowledge(TimestampMs(10_200), TimestampMs(10_800)),
+            r#"["far",{"acknowledge":[10200,10800]}]"#,
+        ),
+    ] {
+        let bytes = command(change).encode();
+        assert_eq!(&bytes[10..], json.as_bytes());
+        assert_eq!(ShardCommand::decode(&bytes, ClusterLevel(9)), Ok(command(change)));
+        assert!(ShardCommand::decode(&bytes, ClusterLevel(8)).is_err());
+        shard.apply(&command(change));
+    }
+    let written = take_snapshot(&mut shard);
+    let numbers = [2, 10_100, 10_199, 10_801, 10_900].map(i64::to_le_bytes).concat();
+    let golden = [vec![1], numbers].concat();
+    assert!(written.windows(golden.len()).any(|bytes| bytes == golden), "as specified");
+    let refused = TestShard::empty(ClusterLevel(8)).machine.restore(&mut written.as_slice(), &NoFiles);
+    assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 10")));
+    let mut restored = TestShard::empty(ClusterLevel::NEWEST);
+    restored.machine.restore(&mut written.as_slice(), &NoFiles).expect("as written");
+    assert_eq!(*restored.shared.positions.borrow(), *shard.shared.positions.borrow());
 }

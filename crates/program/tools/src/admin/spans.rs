@@ -1,4 +1,4 @@
-//! `norn admin resend` and `norn admin skip`: give the leader of each shard an order about a span, and follow a resend.
+//! `norn admin resend`, `skip` and `acknowledge`: give the leader of each shard an order about a span, and follow a resend.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -29,6 +29,16 @@ const FUTURE_MS_MAX: i64 = 600_000;
 enum SpanOrder {
     Resend,
     Skip,
+    Acknowledge,
+}
+
+impl SpanOrder {
+    fn needs(self) -> ClusterLevel {
+        match self {
+            Self::Resend | Self::Skip => ClusterLevel::SEND_ORDERS,
+            Self::Acknowledge => ClusterLevel::SEPARATE_SKIPS,
+        }
+    }
 }
 
 /// The log index of an order, by the number of its shard.
@@ -49,6 +59,21 @@ pub(super) async fn skip(
     Ok(())
 }
 
+pub(super) async fn acknowledge(
+    admin: &AdminClient<'_>,
+    span: &SpanFlags,
+    out: &mut dyn Write,
+) -> Result<(), EarlyStop> {
+    order_all_shards(admin, SpanOrder::Acknowledge, span).await?;
+    let times = format_span(Some((span.start.ms, span.end.ms)));
+    writeln!(
+        out,
+        "{}: skipped samples from {times} are no longer reported; norn admin resend can still send them",
+        span.receiver
+    )?;
+    Ok(())
+}
+
 pub(super) async fn resend(
     admin: &AdminClient<'_>,
     flags: &ResendFlags,
@@ -64,11 +89,11 @@ pub(super) async fn resend(
     );
     let receivers = wait_for_resend(admin, span, &indexes).await?;
     admin.show(out, tables::receivers).await?;
-    let mut skipped = receivers.iter().filter_map(|receiver| receiver.skipped);
-    if skipped.any(|(from_ms, until_ms)| from_ms <= span.end.ms && until_ms >= span.start.ms) {
+    let mut skipped = receivers.iter().flat_map(|receiver| &receiver.skipped_spans);
+    if skipped.any(|&(from_ms, until_ms)| from_ms <= span.end.ms && until_ms >= span.start.ms) {
         let text = format!(
-            "the resend has ended, but {} may lack samples of this span: SKIPPED shrinks only from its ends, so send all of it; \
-             the ingesters log new refusals as \"stored samples skipped\"",
+            "the resend has ended, but {} may lack samples of this span: \
+             the ingesters log new refusals as \"stored samples skipped\"; if there are none, send the whole skipped span",
             span.receiver
         );
         return Err(FatalError::failed(text).into());
@@ -148,7 +173,7 @@ async fn order_all_shards(
         return Err(FatalError::usage("--end is in the future: give a time that has passed").into());
     }
     let state = admin.contact.state().await?;
-    let needed = ClusterLevel::SEND_ORDERS;
+    let needed = order.needs();
     if state.level < needed {
         let text = format!(
             "this needs cluster level {needed}, and the cluster has {}: see norn admin level",
@@ -218,6 +243,7 @@ async fn call(
     let response = match order {
         SpanOrder::Resend => timeout(CALL_TIMEOUT, client.resend(request)).await,
         SpanOrder::Skip => timeout(CALL_TIMEOUT, client.skip(request)).await,
+        SpanOrder::Acknowledge => timeout(CALL_TIMEOUT, client.acknowledge(request)).await,
     };
     match response.with_context(|| format!("{address} does not answer"))? {
         Ok(response) => Ok(Some(response.get_ref().index)),

@@ -252,6 +252,13 @@ pub(crate) fn format_span(span: Option<(TimestampMs, TimestampMs)>) -> String {
     span.map_or_else(|| "nothing".to_owned(), |(from, until)| format!("{} to {}", time(from), time(until)))
 }
 
+pub(crate) fn format_spans(spans: &[(TimestampMs, TimestampMs)]) -> String {
+    if spans.is_empty() {
+        return format_span(None);
+    }
+    spans.iter().map(|span| format_span(Some(*span))).collect::<Vec<_>>().join(", ")
+}
+
 pub(super) fn receivers(status: &ClusterStatus) -> AdminTable {
     let mut rows = Vec::new();
     for shard in &status.shards {
@@ -266,10 +273,11 @@ pub(super) fn receivers(status: &ClusterStatus) -> AdminTable {
                 model::time::format_duration_ms(receiver.behind_seconds * 1000),
                 format_span(receiver.skipped),
                 format_span(receiver.resending),
+                format_spans(&receiver.skipped_spans),
             ]);
         }
     }
-    AdminTable { heading: &["SHARD", "RECEIVER", "BEHIND", "SKIPPED", "RESENDING"], rows }
+    AdminTable { heading: &["SHARD", "RECEIVER", "BEHIND", "SKIPPED", "RESENDING", "SPANS"], rows }
 }
 
 #[cfg(test)]

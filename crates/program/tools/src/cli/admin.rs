@@ -54,6 +54,8 @@ pub(crate) enum AdminCommand {
     Resend(ResendFlags),
     /// Give up the samples of a span of time that wait for a receiver, or that are being sent again
     Skip(SpanFlags),
+    /// Accept the loss of the samples of a span of time that were skipped, so that it is no longer reported
+    Acknowledge(SpanFlags),
     /// List HA pairs with their elected replica, election time and last contact
     HaPairs,
     /// Transfer a shard's leadership to an ingester and make it the preferred leader

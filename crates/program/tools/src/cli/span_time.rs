@@ -1,4 +1,4 @@
-//! The times of `norn admin resend` and `skip`. A misread one gives up a backlog or sends the whole retention, so mistakes are refused.
+//! The times of a span, as for `norn admin resend` and `skip`. A misread one gives up a backlog or sends the whole retention, so mistakes are refused.
 
 use model::TimestampMs;
 use server::cli::time_ms;

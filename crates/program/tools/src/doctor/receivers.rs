@@ -13,7 +13,7 @@ use server::access;
 use tokio::time::timeout;
 
 use super::Finding;
-use crate::admin::tables::{format_span, newest_report};
+use crate::admin::tables::{format_spans, newest_report};
 use crate::contact::ClusterContact;
 
 /// How long the ingesters may take to answer. Before an installation none does.
@@ -63,9 +63,11 @@ async fn check_positions(norn: &NornConfig) -> Option<Vec<Finding>> {
                 findings.push(Finding::warning(cause, "see the runbook NornRemoteWriteBehind"));
             }
             if receiver.skipped.is_some() {
-                let span = format_span(receiver.skipped);
-                let cause = format!("{name} may lack samples of shard {} from {span}", shard.shard);
-                findings.push(Finding::warning(cause, "send them again with norn admin resend"));
+                let spans = format_spans(&receiver.skipped_spans);
+                let cause = format!("{name} may lack samples of shard {} from {spans}", shard.shard);
+                let remedy =
+                    "send them again with norn admin resend, or accept the loss with norn admin acknowledge";
+                findings.push(Finding::warning(cause, remedy));
             }
         }
     }

@@ -93,6 +93,9 @@ pub struct ReceiverStatus {
     /// The times between which samples were skipped or refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skipped: Option<(TimestampMs, TimestampMs)>,
+    /// The parts of that span in which they lie, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped_spans: Vec<(TimestampMs, TimestampMs)>,
     /// What is left of the span that is being sent again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resending: Option<(TimestampMs, TimestampMs)>,
