@@ -269,6 +269,7 @@ impl Queries {
         mut options: QueryOptions,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         options.control = Some(tracked.control.clone());
+        options.bypass_observer = Some(context.bypass_observer());
         let (mut result, view) = loop {
             if !context.is_admitted() {
                 self.wait_for_permit(tracked, &context).await?;

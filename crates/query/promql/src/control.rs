@@ -32,11 +32,6 @@ impl QueryControl {
         self.0.stopped().await
     }
 
-    /// Waits until a range query finds that the result cache will not keep its result.
-    pub async fn bypasses_cache(&self) {
-        self.0.uncached().wait().await;
-    }
-
     /// Reserves memory for the query.
     ///
     /// # Errors

@@ -29,7 +29,7 @@ use crate::exec::QueryBudget;
 use crate::explain::QueryExplanation;
 use crate::value::QueryResult;
 pub use estimate::CostEstimate;
-pub use observer::SelectObserver;
+pub use observer::{BypassObserver, SelectObserver};
 pub use options::{CostLimits, EngineConfig, QueryOptions, SourceResolution};
 pub(crate) use planning::STEPS_MAX;
 pub(crate) use reader::{PlanReader, PushdownChoice};

@@ -42,8 +42,8 @@ mod value;
 pub use ast::Expr;
 pub use control::QueryControl;
 pub use engine::{
-    CostEstimate, CostLimits, Engine, EngineConfig, QueryOptions, SelectObserver, SourceResolution,
-    SummaryStats,
+    BypassObserver, CostEstimate, CostLimits, Engine, EngineConfig, QueryOptions, SelectObserver,
+    SourceResolution, SummaryStats,
 };
 pub use error::{ParseError, QueryError};
 pub use exec::NodeStats;

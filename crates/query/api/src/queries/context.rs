@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use model::ErrorKind;
 use parking_lot::Mutex;
+use promql::BypassObserver;
 use storage::{ReaderClass, StorageError};
+use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 use super::fair_semaphore::QueueOptions;
@@ -45,6 +47,8 @@ struct QueryPermit {
     /// `None` for a read that is no PromQL query.
     query: Option<AskedQuery>,
     state: Mutex<PermitState>,
+    /// Set once it is known that the result cache will not keep the query's result.
+    uncached: SetOnce<()>,
 }
 
 #[derive(Default)]
@@ -65,8 +69,13 @@ impl QueryContext {
         timeout: Duration,
     ) -> Self {
         let options = gate.options(&scope.caller);
-        let permit =
-            Arc::new(QueryPermit { gate: Arc::clone(gate), options, query, state: Mutex::default() });
+        let permit = Arc::new(QueryPermit {
+            gate: Arc::clone(gate),
+            options,
+            query,
+            state: Mutex::default(),
+            uncached: SetOnce::new(),
+        });
         Self { scope, timeout, deadline: began + timeout, permit, outdated_views: 0 }
     }
 
@@ -78,6 +87,19 @@ impl QueryContext {
     /// Returns the admission for a view of this query.
     pub fn admission(&self) -> QueryAdmission {
         QueryAdmission(Some(Arc::clone(&self.permit)))
+    }
+
+    /// Returns what ends the wait in [`QueryAdmission::wait_for_cache_bypass`].
+    pub(super) fn bypass_observer(&self) -> BypassObserver {
+        let permit = Arc::clone(&self.permit);
+        BypassObserver(Arc::new(move || {
+            // A full lane also refuses the request for changes. That attempt is discarded, and the next may fill the cache.
+            let is_admitted = permit.state.lock().held.is_some();
+            if is_admitted {
+                // An earlier attempt may have set it.
+                let _ = permit.uncached.set(());
+            }
+        }))
     }
 
     pub(super) fn time_left(&self) -> Duration {
@@ -132,6 +154,13 @@ impl QueryAdmission {
     /// Returns the query, unless the read is for something else.
     pub fn query(&self) -> Option<&AskedQuery> {
         self.0.as_ref()?.query.as_ref()
+    }
+
+    /// Waits until the query finds that the result cache will not keep its result.
+    pub(super) async fn wait_for_cache_bypass(&self) {
+        if let Some(permit) = &self.0 {
+            permit.uncached.wait().await;
+        }
     }
 
     /// Returns how many series a request to a leader may match; `None` if the query may be large.

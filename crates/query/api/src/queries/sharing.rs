@@ -145,7 +145,7 @@ impl Queries {
         let end = tokio::select! {
             // A query that need not wait needs no timer.
             biased;
-            end = self.wait_for_equal(call, tracked) => end,
+            end = self.wait_for_equal(call, tracked, &context) => end,
             error = tracked.control.stopped() => return Err(error.into()),
             () = tokio::time::sleep(context.time_left()) => return Err(QueryError::Timeout { limit: context.timeout }.into()),
         };
@@ -175,7 +175,12 @@ impl Queries {
     }
 
     /// Waits for at most two equal queries: one that runs already, and one that begins after it has arrived.
-    async fn wait_for_equal(&self, call: &SharedCall, tracked: &TrackedQuery<'_>) -> WaitEnd<'_> {
+    async fn wait_for_equal(
+        &self,
+        call: &SharedCall,
+        tracked: &TrackedQuery<'_>,
+        context: &QueryContext,
+    ) -> WaitEnd<'_> {
         let control = &tracked.control;
         if let Some(answer) = self.shared.recent.get(call)
             && let Some(result) = answer.copy_for(control).await
@@ -184,7 +189,7 @@ impl Queries {
         }
         let mut wanted = WaitFor::CacheOrAnswer;
         loop {
-            match self.shared.flights.join(call, wanted, control, self.limits().queued_max) {
+            match self.shared.flights.join(call, wanted, context.admission(), self.limits().queued_max) {
                 FlightRole::Lead(lead) => return WaitEnd::MustRun(lead),
                 FlightRole::AwaitCache(waiter) => waiter.wait_for_cache().await,
                 FlightRole::AwaitAnswer(mut waiter) => {

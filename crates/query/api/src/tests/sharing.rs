@@ -79,6 +79,17 @@ async fn a_crowd_waits_without_permits_and_sees_what_changed_before_it_asked() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_graph_that_finds_its_lane_full_is_still_shared() {
+    let querier = SlowQuerier::new();
+    querier.reads.is_remote.store(true, Ordering::SeqCst);
+    let others = ["min", "max"].map(|name| querier.ask(&GRAPH.replace("count", name)));
+    sleep(MOMENT).await;
+    let crowd = join_all([GRAPH; 8].map(|path| querier.ask(path))).await;
+    assert!(crowd.into_iter().all(|sample| sample.unwrap()[1] == "3"));
+    assert_eq!(querier.selects(), others.len() + 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refresh_adopts_the_work_that_it_cancelled() {
     for path in [GRAPH, INSTANT] {
         let querier = SlowQuerier::new();

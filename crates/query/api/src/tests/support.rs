@@ -80,6 +80,8 @@ pub(crate) struct SlowReads {
     /// How many of the first series of each select are deleted.
     pub(crate) deleted: AtomicUsize,
     pub(crate) warnings: RwLock<Vec<String>>,
+    /// Whether the data is in another cluster, whose lane may be full.
+    pub(crate) is_remote: std::sync::atomic::AtomicBool,
 }
 
 impl Memory {
@@ -251,7 +253,13 @@ impl Queryable for Memory {
 struct OneView(Arc<Memory>);
 
 impl ViewSource for OneView {
-    fn view(&self, _: &QueryContext) -> Arc<dyn Queryable> {
+    fn view(&self, context: &QueryContext) -> Arc<dyn Queryable> {
+        let is_remote = self.0.slow.as_ref().is_some_and(|slow| slow.is_remote.load(Ordering::SeqCst));
+        if is_remote
+            && let Err(refusal) = context.admission().before_remote_read(crate::RemoteSource::Cluster("eu"))
+        {
+            return Arc::new(Memory { error: Some(refusal.kind), ..Memory::default() });
+        }
         Arc::clone(&self.0) as Arc<dyn Queryable>
     }
 }

@@ -1,4 +1,4 @@
-//! Tells a caller what queries select, also where the result comes from a cache or from other processes.
+//! Tells a caller what queries select, also where the result comes from a cache or from other processes, and which bypass the cache.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,6 +18,16 @@ pub struct SelectObserver(pub Arc<Observe>);
 impl fmt::Debug for SelectObserver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SelectObserver")
+    }
+}
+
+/// Is called as soon as a range query finds that the result cache will not keep its result.
+#[derive(Clone)]
+pub struct BypassObserver(pub Arc<dyn Fn() + Send + Sync>);
+
+impl fmt::Debug for BypassObserver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("BypassObserver")
     }
 }
 

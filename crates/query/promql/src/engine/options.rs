@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{LabelSet, TenantScope};
 
-use super::SelectObserver;
+use super::{BypassObserver, SelectObserver};
 use crate::control::QueryControl;
 use crate::parser::ParserOptions;
 
@@ -156,4 +156,6 @@ pub struct QueryOptions {
     pub control: Option<QueryControl>,
     /// Is told what the query selects.
     pub observer: Option<SelectObserver>,
+    /// Is told if a range query bypasses the result cache.
+    pub bypass_observer: Option<BypassObserver>,
 }

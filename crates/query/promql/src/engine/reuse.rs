@@ -28,7 +28,7 @@ use storage::{DataMark, ReadBy};
 use self::notices::StepNotices;
 pub(crate) use self::results::ResultCache;
 use self::results::{CacheEntry, CachedResult, ResultKey, joined, size_bytes};
-use super::{PlannedQuery, on_workers};
+use super::{BypassObserver, PlannedQuery, on_workers};
 use crate::control::QueryControl;
 use crate::error::QueryError;
 use crate::exec::{EvalWorkers, StopReason};
@@ -52,7 +52,7 @@ pub(super) async fn run(query: PlannedQuery<'_>) -> Result<QueryResult, QueryErr
     // A caller that sets the pushdown option wants a real evaluation.
     let is_usual = options.use_cache && options.pushdown.is_none() && engine.results.is_on();
     if !is_usual || plan.selects.is_empty() || plan.query.steps < 2 || !steps::are_separable(&query.expr) {
-        announce_bypass(&control);
+        announce_bypass(&query);
         return query.run().await;
     }
     let key = ResultKey::new(query.text, plan, &engine.config);
@@ -74,9 +74,10 @@ pub(super) async fn run(query: PlannedQuery<'_>) -> Result<QueryResult, QueryErr
 }
 
 /// Tells equal queries that they need not wait for this one.
-fn announce_bypass(control: &QueryControl) {
-    // An earlier attempt may have told them.
-    let _ = control.0.uncached().set(());
+fn announce_bypass(query: &PlannedQuery<'_>) {
+    if let Some(BypassObserver(observe)) = &query.options.bypass_observer {
+        observe();
+    }
 }
 
 impl ReusableQuery<'_> {
@@ -84,7 +85,7 @@ impl ReusableQuery<'_> {
         let PlannedQuery { engine, data, plan, .. } = &self.query;
         let known = match engine.results.get(&self.key) {
             Some(CacheEntry::Cheap { samples }) if self.is_cheap(samples) => {
-                announce_bypass(&self.control);
+                announce_bypass(&self.query);
                 return self.evaluate(None).await;
             }
             Some(CacheEntry::Result(known)) => Some(known),
@@ -92,7 +93,7 @@ impl ReusableQuery<'_> {
         };
         let since = known.as_ref().map_or_else(DataMark::default, |known| known.mark.clone());
         let Some(changes) = data.changes(&since, &plan.selects).await else {
-            announce_bypass(&self.control);
+            announce_bypass(&self.query);
             return self.query.run().await;
         };
         if let Some(known) = known {

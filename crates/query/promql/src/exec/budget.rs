@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use storage::{QueryMemory, WorkPool};
-use tokio::sync::{Notify, SetOnce};
+use tokio::sync::Notify;
 
 use crate::engine::CostLimits;
 use crate::error::QueryError;
@@ -38,7 +38,6 @@ struct RunState {
     busy_nanos: AtomicU64,
     stopped: AtomicU8,
     woken: Notify,
-    uncached: SetOnce<()>,
     cost: OnceLock<CostLimits>,
 }
 
@@ -60,11 +59,6 @@ impl QueryBudget {
 
     pub(crate) fn work_pool(&self) -> WorkPool {
         self.memory.work_pool()
-    }
-
-    /// Returns the flag that is set once it is known that the result cache will not keep the result.
-    pub(crate) fn uncached(&self) -> &SetOnce<()> {
-        &self.run.uncached
     }
 
     /// Counts samples that were decoded under another budget.

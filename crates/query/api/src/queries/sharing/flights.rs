@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use promql::QueryControl;
 use storage::MemoryReservation;
 use tokio::sync::watch;
 
 use super::SharedCall;
 use super::answers::SharedAnswer;
 use super::key::SharingKey;
-use crate::Steps;
+use crate::{QueryAdmission, Steps};
 
 /// How long a flight goes on without a caller. A dashboard's refresh sends its requests again well within that.
 const LINGER: Duration = Duration::from_secs(1);
@@ -31,7 +30,7 @@ pub(super) struct Flight {
     /// How many flights began before it. It reads nothing before it has its number.
     number: u64,
     steps: Steps,
-    control: QueryControl,
+    admission: QueryAdmission,
     /// Each waiter has a receiver.
     has_ended: watch::Sender<bool>,
     answer: Mutex<Option<(Arc<SharedAnswer>, MemoryReservation)>>,
@@ -77,7 +76,7 @@ impl Flights {
         &self,
         call: &SharedCall,
         wanted: WaitFor,
-        control: &QueryControl,
+        admission: QueryAdmission,
         waiters_max: usize,
     ) -> FlightRole<'_> {
         let mut running = self.running.lock();
@@ -98,7 +97,7 @@ impl Flights {
             Arc::new(Flight {
                 number: self.begun.fetch_add(1, Ordering::SeqCst),
                 steps: call.steps,
-                control: control.clone(),
+                admission,
                 has_ended: watch::Sender::new(false),
                 answer: Mutex::default(),
                 has_takers: AtomicBool::new(false),
@@ -129,7 +128,7 @@ impl Flight {
     }
 
     fn bypasses_cache(&self) -> bool {
-        self.control.bypasses_cache().now_or_never().is_some()
+        self.admission.wait_for_cache_bypass().now_or_never().is_some()
     }
 
     fn add_waiter(self: &Arc<Self>) -> FlightWaiter {
@@ -185,7 +184,7 @@ impl FlightWaiter {
     pub(super) async fn wait_for_cache(mut self) {
         tokio::select! {
             _ = self.has_ended.changed() => {}
-            () = self.flight.control.bypasses_cache() => {}
+            () = self.flight.admission.wait_for_cache_bypass() => {}
         }
     }
 

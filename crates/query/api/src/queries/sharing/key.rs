@@ -58,6 +58,7 @@ impl SharingKey {
             selects_as_written: _,
             control: _,
             observer: _,
+            bypass_observer: _,
         } = *options;
         if *is_from_alert || *is_own || !use_cache || pushdown.is_some() || explain || count_steps {
             return None;
