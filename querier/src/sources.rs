@@ -70,6 +70,9 @@ pub(crate) trait Source: Send + Sync {
     /// Returns whether it has series for a selector, as far as that is known without a request.
     fn prospect(&self, wanted: &Selection) -> Prospect;
 
+    /// Returns the error with which all its requests fail without being sent, if it is known to be away as a whole.
+    fn known_absence(&self) -> Option<StorageError>;
+
     /// Returns whether a response may lack this source as a whole. `Exact` for one that turns its own missing parts into warnings.
     fn completeness(&self) -> Completeness;
 

@@ -278,7 +278,7 @@ async fn cached_results_follow_deletes_outages_and_the_set_of_clusters() {
     assert!(refresh(&global, of_eu, end_ms, &[]).await <= 8);
 
     us.norn.kill();
-    assert_eq!(twice(SUM, &partial).await, [0, 0], "a partial result is neither kept nor completed");
+    assert_eq!(refresh(&global, SUM, end_ms, &partial).await, 0, "a complete result is not continued");
     fs::write(dir.join("more.yml"), "[]\n").expect("a file");
     becomes(&global, SUM, "2").await;
     assert_eq!(twice(SUM, &[]).await, [0, 10], "a cluster went");

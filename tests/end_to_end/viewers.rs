@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::clusters::{start_cluster, start_global_with};
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
+use crate::sources::{Site, ask, becomes, refresh, steady, value};
 
 const BLOCKS: &str = "/api/v1/admin/blocked_queries";
 const LARGE_READS: &str = "norn_querier_large_reads_total";
@@ -146,4 +147,77 @@ async fn a_cluster_lists_who_asks_through_a_hub() {
     assert!(cluster.api().own_metric(LARGE_READS).await > 0);
     let (status, text) = hub.api().post(BLOCKS, &[("dashboard", "shop")]).await.expect("an answer");
     assert!(status == 400 && text.contains(r#"in its file: {\"dashboard\":\"shop\"}"#), "{text}");
+}
+
+/// Waits until a querier shares the answers that lack `us`, and checks that nobody gets them who has not accepted that.
+async fn check_sharing_without_us(norn: &NornProcess, instant: &[(&str, &str)], end_ms: i64) {
+    const SHARED: &str = "norn_query_shared_answers_total";
+    let api = norn.api();
+    until("a shared partial answer", async || {
+        let before = api.own_metric(SHARED).await;
+        let answer = ask(norn, "sum(load)", instant).await;
+        let warning = answer["warnings"][0].as_str().unwrap_or_default();
+        assert!(value(&answer) == Some("2") && warning.contains("partial result"), "{answer}");
+        assert!(warning.contains(r#"cluster "us": "#), "{answer}");
+        (api.own_metric(SHARED).await > before).then_some(()).ok_or(answer.to_string())
+    })
+    .await;
+    for query in ["sum(load)", "sum by (cluster) (load)", "load"] {
+        until("a cached partial graph", async || {
+            let steps = refresh(norn, query, end_ms, &[("partial_response", "true")]).await;
+            (steps == 10).then_some(()).ok_or(format!("{steps} steps of {query}"))
+        })
+        .await;
+    }
+    let headers = [("fromalert".parse().expect("a name"), "true".parse().expect("a value"))];
+    let client = reqwest::Client::builder().default_headers(headers.into_iter().collect()).build();
+    let alert = ApiClient::over(api.url(), client.expect("a client"));
+    let [start, end] = [end_ms - 300_000, end_ms].map(|time_ms| (time_ms / 1000).to_string());
+    for (client, partial) in [(&api, "false"), (&alert, "true")] {
+        let both = [("query", "sum(load)"), ("partial_response", partial)];
+        let graph = [("start", start.as_str()), ("end", end.as_str()), ("step", "30")];
+        for (path, more) in [("/api/v1/query", instant), ("/api/v1/query_range", graph.as_slice())] {
+            let (status, text) =
+                client.ask(path, &[both.as_slice(), more].concat()).await.expect("an answer");
+            assert_eq!(status, 503, "{path}: {text}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn partial_answers_are_shared_at_each_tier_until_the_cluster_is_back() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let end_ms = now_ms() / 30_000 * 30_000;
+    let eu = Site::plain(dir, "cluster: eu").await;
+    let mut us = Site::plain(dir, "cluster: us").await;
+    // These samples cover the present, and the multiple of `max_age` before it.
+    for (site, each) in [(&eu, 1.0), (&us, 10.0)] {
+        site.write(&steady("load", 0..2, end_ms, each)).await;
+    }
+    let address = format!("127.0.0.1:{}", free_ports(1));
+    let listen = format!("    listen_address: '{address}'\n");
+    let hub = start_global_with(dir, "hub", &[("eu", &eu.address), ("us", &us.address)], &listen, &[]).await;
+    let top = start_global_with(dir, "top", &[("hub", &address)], "", &[]).await;
+    becomes(&top, "sum(load)", "22").await;
+
+    us.norn.kill();
+    let instant = [("partial_response", "true"), ("max_age", "1m")];
+    for norn in [&hub, &top] {
+        check_sharing_without_us(norn, &instant, end_ms).await;
+    }
+
+    let home = us.config.parent().expect("it is in a directory").to_owned();
+    let port = us.norn.address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
+    us.norn = NornProcess::standalone(&home, port, &["--config.file=norn.yml"]).await;
+    for norn in [&hub, &top] {
+        until("an uncached answer with all clusters", async || {
+            let answer = ask(norn, "sum(load)", &[("partial_response", "true")]).await;
+            (value(&answer) == Some("22")).then_some(()).ok_or(answer.to_string())
+        })
+        .await;
+        let answer = ask(norn, "sum(load)", &instant).await;
+        assert!(value(&answer) == Some("22") && answer["warnings"].is_null(), "{answer}");
+        assert_eq!(refresh(norn, "sum(load)", end_ms, &[("partial_response", "true")]).await, 0);
+    }
 }

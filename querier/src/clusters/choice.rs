@@ -260,6 +260,11 @@ impl ViewSource for ClusterSet {
         scope.as_cluster.as_ref().map(|wanted| self.standpoint(wanted).implied_labels).unwrap_or_default()
     }
 
+    fn absence_warnings(&self) -> Vec<String> {
+        let options = self.options(Completeness::Partial, QueryAdmission::EXEMPT);
+        self.named(options, &[]).fan_out().absence_warnings()
+    }
+
     fn external_names(&self) -> Vec<String> {
         let mut names = BTreeSet::new();
         if let Some(own) = &self.own

@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use storage::{ClusterRead, LabelRequest, SelectRequest, StorageError};
 
 use super::FanOutOptions;
-use crate::sources::{HeldCluster, KnownCluster, Prospect, Selection, Source};
+use crate::sources::{HeldCluster, KnownCluster, Prospect, Selection, Source, partial_warning};
 
 /// How long a query about other clusters waits for a cluster to confirm that it has nothing.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -148,21 +148,20 @@ impl FanOutMember {
             _ if is_about_others() => Ok(Verdict::EMPTY),
             Ok(found) => Ok(Verdict::Skip { warnings: found.warnings }),
             Err(error) if self.source.completeness() == Completeness::Exact => Err(error),
-            Err(error) => Ok(Verdict::Skip { warnings: vec![self.unconfirmed_warning(wanted, &error)] }),
+            Err(error) => {
+                Ok(Verdict::Skip { warnings: vec![unconfirmed_warning(self.prospect(wanted), &error)] })
+            }
         }
     }
 
-    /// Returns the warning for a source that could not confirm that it has no series.
-    fn unconfirmed_warning(&self, wanted: &[Selection], error: &StorageError) -> String {
-        match self.prospect(wanted) {
-            Prospect::Unknown => format!(
-                "a cluster whose labels are not known was left out, since the query names another one: set external_labels in its \
-                 entry ({error})"
-            ),
-            _ => format!(
-                "a cluster was left out by its last known labels and times, which may have changed ({error})"
-            ),
-        }
+    /// Returns all warnings that a query may get for the source while it is known to be away; none at other times.
+    pub(super) fn absence_warnings(&self) -> Vec<String> {
+        let Some(error) = self.source.known_absence() else { return Vec::new() };
+        vec![
+            partial_warning(&error),
+            unconfirmed_warning(Prospect::Unknown, &error),
+            unconfirmed_warning(Prospect::Unlikely, &error),
+        ]
     }
 
     pub(super) fn note_missing(&self, error: &StorageError) {
@@ -183,6 +182,19 @@ impl FanOutMember {
             }
         }
         reads
+    }
+}
+
+/// Returns the warning for a source that could not confirm that it has no series.
+fn unconfirmed_warning(prospect: Prospect, error: &StorageError) -> String {
+    match prospect {
+        Prospect::Unknown => format!(
+            "a cluster whose labels are not known was left out, since the query names another one: set external_labels in its \
+             entry ({error})"
+        ),
+        _ => format!(
+            "a cluster was left out by its last known labels and times, which may have changed ({error})"
+        ),
     }
 }
 

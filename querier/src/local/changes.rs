@@ -59,7 +59,11 @@ pub(crate) async fn since(
         now.shards.insert(ShardId(shard), ShardMark { memory, count, entry_hash });
         unchanged_until_ms = unchanged_until_ms.min(TimestampMs(until_ms));
     }
-    (now.shards.len() == shards).then_some(DataChanges { now, unchanged_until_ms })
+    (now.shards.len() == shards).then_some(DataChanges {
+        now,
+        unchanged_until_ms,
+        absence_warnings: Vec::new(),
+    })
 }
 
 /// Returns all metric names that the series of some selects can have; `None` if they are not known, or too many.

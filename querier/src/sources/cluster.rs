@@ -129,6 +129,10 @@ impl Source for RemoteQuerier {
         }
     }
 
+    fn known_absence(&self) -> Option<StorageError> {
+        self.absence_error()
+    }
+
     fn completeness(&self) -> Completeness {
         self.options.completeness
     }

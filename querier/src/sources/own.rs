@@ -50,6 +50,10 @@ impl Source for OwnSource {
         self.known.as_ref().map_or(Prospect::Likely, |known| known.prospect(wanted))
     }
 
+    fn known_absence(&self) -> Option<StorageError> {
+        None
+    }
+
     fn completeness(&self) -> Completeness {
         Completeness::Exact
     }
@@ -95,7 +99,7 @@ impl Source for OwnSource {
         let labels = xxh3_64(self.view.external.label_set().as_bytes());
         let mut mark = since.clusters.get(&uuid).cloned().unwrap_or_default();
         mark.era ^= labels;
-        let DataChanges { now: mut mark, unchanged_until_ms } = self.view.changes(&mark, selects).await?;
+        let DataChanges { now: mut mark, unchanged_until_ms, .. } = self.view.changes(&mark, selects).await?;
         mark.era ^= labels;
         let now = vec![ClusterMark { uuid, mark, version: self.view.state.version }];
         Some(SourceChanges { now, unchanged_until_ms })

@@ -149,6 +149,20 @@ impl RemoteQuerier {
         self.error(ErrorKind::Unavailable, &format!("it cannot be reached: {reason}"))
     }
 
+    /// Returns why the query does not ask the entry: it is away, or the query accepts a partial result and the entry has announced
+    /// that this cluster is away. Other queries still try, since another of its queriers may reach the cluster.
+    pub(super) fn absence_error(&self) -> Option<StorageError> {
+        match (&self.status.health, self.clusters.as_slice()) {
+            (EntryHealth::Away { reason }, _) => Some(self.unreachable(reason)),
+            (EntryHealth::Live, [known]) if self.options.completeness == Completeness::Partial => {
+                let text =
+                    format!("cluster {}: it cannot be reached: {}", quote(known.title()), known.absence()?);
+                Some(self.error(ErrorKind::Unavailable, &text))
+            }
+            _ => None,
+        }
+    }
+
     fn malformed(&self, error: UnpackError) -> CallError {
         let text = format!("malformed response: {error}");
         CallError::Local(self.error(ErrorKind::Corrupt, &text))
@@ -287,8 +301,8 @@ impl RemoteQuerier {
         if let Some((kind, message)) = self.failed.get() {
             return Err(StorageError::new(*kind, message.clone()));
         }
-        if let EntryHealth::Away { reason } = &self.status.health {
-            return Err(self.unreachable(reason));
+        if let Some(error) = self.absence_error() {
+            return Err(error);
         }
         // Such a caller cannot pass on the warning.
         if let Some(mixed) = &self.status.mixed

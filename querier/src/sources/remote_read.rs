@@ -46,6 +46,10 @@ impl Source for RemoteReadSource {
         }
     }
 
+    fn known_absence(&self) -> Option<StorageError> {
+        None
+    }
+
     fn completeness(&self) -> Completeness {
         Completeness::Exact
     }

@@ -36,6 +36,10 @@ impl Source for QueriedStores {
         if is_concerned { Prospect::Likely } else { Prospect::Excluded }
     }
 
+    fn known_absence(&self) -> Option<StorageError> {
+        None
+    }
+
     fn completeness(&self) -> Completeness {
         Completeness::Exact
     }

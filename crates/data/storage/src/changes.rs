@@ -33,4 +33,7 @@ pub struct DataChanges {
     pub now: DataMark,
     /// All samples before this time (exclusive, ms) are as they were at the mark; `TimestampMs::MIN` when that is not known.
     pub unchanged_until_ms: TimestampMs,
+    /// The warnings that the view may give for the clusters that it leaves out because they are known to be away. They are a part of
+    /// the era, so a result that has them ends when such a cluster is back.
+    pub absence_warnings: Vec<String>,
 }

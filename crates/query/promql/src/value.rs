@@ -53,9 +53,9 @@ impl QueryResult {
         }
     }
 
-    /// Returns whether a warning or info is about the data at this moment, such as a missing shard, and not about the query.
-    pub fn has_passing_notice(&self) -> bool {
-        self.warnings.iter().chain(&self.infos).any(|text| !text.starts_with("PromQL "))
+    /// Returns the warnings and infos that are about the data at this moment, such as a missing shard, and not about the query.
+    pub fn passing_notices(&self) -> impl Iterator<Item = &String> {
+        self.warnings.iter().chain(&self.infos).filter(|text| !text.starts_with("PromQL "))
     }
 }
 

@@ -8,7 +8,8 @@
 //! of `max_age`, and it takes one of the recent `answers` for that time, or that of a running query. The rounding needs no state,
 //! so queries that were sent with one time get one timestamp from every querier. Grafana joins the columns of a table by it.
 //!
-//! An error is never taken, and an incomplete answer only by those who arrived before its query began.
+//! An error is never taken. An answer that lacks a cluster is shared like any other, with its warning, while that cluster is known to
+//! be away. Any other incomplete answer goes only to those who arrived before its query began.
 //!
 //! A query whose caller leaves goes on while others wait for it, and a moment longer, since Grafana cancels its open requests
 //! just before it sends them again.
@@ -26,7 +27,7 @@ use model::TimestampMs;
 use promql::{Engine, QueryError, QueryOptions, QueryResult};
 use tokio::runtime::Handle;
 
-use self::answers::{RecentAnswers, SharedAnswer};
+use self::answers::{RecentAnswers, SharedAnswer, are_still_true};
 use self::flights::{Flight, FlightLead, FlightRole, Flights, WaitFor};
 use self::key::SharingKey;
 use super::tracking::TrackedQuery;
@@ -158,7 +159,7 @@ impl Queries {
         };
         let (result, report) =
             self.run_attempts(tracked, context, &*self.ports.views, call.request(), options).await?;
-        let is_kept = call.steps.is_instant() && !result.has_passing_notice();
+        let is_kept = call.steps.is_instant() && are_still_true(result.passing_notices(), &*self.ports.views);
         if !is_kept && !lead.has_takers() {
             return Ok((result, report));
         }
@@ -182,7 +183,9 @@ impl Queries {
         context: &QueryContext,
     ) -> WaitEnd<'_> {
         let control = &tracked.control;
+        let views = &*self.ports.views;
         if let Some(answer) = self.shared.recent.get(call)
+            && answer.is_valid(views)
             && let Some(result) = answer.copy_for(control).await
         {
             return WaitEnd::Answered(result);
@@ -193,7 +196,7 @@ impl Queries {
                 FlightRole::Lead(lead) => return WaitEnd::MustRun(lead),
                 FlightRole::AwaitCache(waiter) => waiter.wait_for_cache().await,
                 FlightRole::AwaitAnswer(mut waiter) => {
-                    if let Some(answer) = waiter.wait_for_answer(call).await
+                    if let Some(answer) = waiter.wait_for_answer(call, views).await
                         && let Some(result) = answer.copy_for(control).await
                     {
                         return WaitEnd::Answered(result);

@@ -83,6 +83,11 @@ pub trait ViewSource: Send + Sync {
         LabelSet::default()
     }
 
+    /// Returns all warnings that a view that is taken now may give for the clusters that are known to be away.
+    fn absence_warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns the names of the external labels of all clusters, sorted.
     fn external_names(&self) -> Vec<String> {
         Vec::new()

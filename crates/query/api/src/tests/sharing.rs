@@ -198,10 +198,11 @@ async fn only_equal_queries_for_the_present_get_a_recent_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partial_answer_goes_only_to_those_who_asked_before_it_was_begun() {
+async fn an_answer_with_a_gap_of_unknown_length_goes_only_to_those_who_asked_before_it_was_begun() {
     for path in [GRAPH, INSTANT] {
         let querier = SlowQuerier::new();
-        querier.reads.warnings.write().push("partial result".to_owned());
+        *querier.reads.absence_warnings.write() = vec!["us is away".to_owned()];
+        *querier.reads.warnings.write() = vec!["eu is slow".to_owned(), "us is away".to_owned()];
         let began = Instant::now();
         assert!(
             join_all([path; 8].map(|path| querier.ask(path)))
@@ -212,6 +213,28 @@ async fn a_partial_answer_goes_only_to_those_who_asked_before_it_was_begun() {
         assert_eq!((began.elapsed().as_secs(), querier.selects()), (6, 2), "{path}");
         querier.ask(path).await.unwrap();
         assert_eq!(querier.selects(), 3, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partial_answer_is_shared_with_its_warning_until_the_cluster_is_back() {
+    for path in [GRAPH, INSTANT] {
+        let querier = SlowQuerier::new();
+        let ask = async || {
+            let request = Request::get(format!("/api/v1/{path}&partial_response=true")).body(Body::empty());
+            serde_json::from_slice::<Value>(&send(&querier.routes, request.unwrap()).await.2).unwrap()
+        };
+        for (warnings, selects) in [(vec!["us is away".to_owned()], 1), (Vec::new(), 2)] {
+            querier.reads.warnings.write().clone_from(&warnings);
+            querier.reads.absence_warnings.write().clone_from(&warnings);
+            let mut answers = join_all([(); 8].map(|()| ask())).await;
+            answers.push(ask().await);
+            for answer in answers {
+                assert_eq!(answer["status"], "success");
+                assert_eq!(answer["warnings"][0].as_str(), warnings.first().map(String::as_str), "{path}");
+            }
+            assert_eq!(querier.selects(), selects, "{path}");
+        }
     }
 }
 

@@ -80,6 +80,8 @@ pub(crate) struct SlowReads {
     /// How many of the first series of each select are deleted.
     pub(crate) deleted: AtomicUsize,
     pub(crate) warnings: RwLock<Vec<String>>,
+    /// Those of `warnings` that are about a cluster that is known to be away.
+    pub(crate) absence_warnings: RwLock<Vec<String>>,
     /// Whether the data is in another cluster, whose lane may be full.
     pub(crate) is_remote: std::sync::atomic::AtomicBool,
 }
@@ -150,9 +152,15 @@ impl Queryable for Memory {
     }
 
     async fn changes(&self, since: &DataMark, _: &[SelectRequest]) -> Option<DataChanges> {
-        let era = self.slow.as_ref()?.deleted.load(Ordering::SeqCst) as u64;
+        let slow = self.slow.as_ref()?;
+        let absence_warnings = slow.absence_warnings.read().clone();
+        let era = (slow.deleted.load(Ordering::SeqCst) + 100 * absence_warnings.len()) as u64;
         let unchanged_until_ms = if since.era == era { TimestampMs::MAX } else { TimestampMs::MIN };
-        Some(DataChanges { now: DataMark { era, ..DataMark::default() }, unchanged_until_ms })
+        Some(DataChanges {
+            now: DataMark { era, ..DataMark::default() },
+            unchanged_until_ms,
+            absence_warnings,
+        })
     }
 
     async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {
@@ -261,6 +269,10 @@ impl ViewSource for OneView {
             return Arc::new(Memory { error: Some(refusal.kind), ..Memory::default() });
         }
         Arc::clone(&self.0) as Arc<dyn Queryable>
+    }
+
+    fn absence_warnings(&self) -> Vec<String> {
+        self.0.slow.iter().flat_map(|slow| slow.absence_warnings.read().clone()).collect()
     }
 }
 

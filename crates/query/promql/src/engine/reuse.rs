@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{TimeRange, TimestampMs};
-use storage::{DataMark, ReadBy};
+use storage::{DataChanges, DataMark, ReadBy};
 
 use self::notices::StepNotices;
 pub(crate) use self::results::ResultCache;
@@ -80,6 +80,11 @@ fn announce_bypass(query: &PlannedQuery<'_>) {
     }
 }
 
+/// Returns whether a result lacks nothing but clusters that are known to be away.
+fn is_explained(result: &QueryResult, absence_warnings: &[String]) -> bool {
+    result.passing_notices().all(|notice| absence_warnings.contains(notice))
+}
+
 impl ReusableQuery<'_> {
     async fn run(self) -> Result<QueryResult, QueryError> {
         let PlannedQuery { engine, data, plan, .. } = &self.query;
@@ -99,27 +104,31 @@ impl ReusableQuery<'_> {
         if let Some(known) = known {
             let steps = self.unchanged_steps(&known, changes.unchanged_until_ms)?;
             if steps > 0
-                && let Some(result) = self.complete(known, steps, &changes.now).await?
+                && let Some(result) = self.complete(known, steps, &changes).await?
             {
                 return Ok(result);
             }
         }
-        self.evaluate(Some(changes.now)).await
+        self.evaluate(Some(changes)).await
     }
 
     /// Evaluates all steps, and updates the cache. The result can be kept only with a mark from before the evaluation.
-    async fn evaluate(&self, mark: Option<DataMark>) -> Result<QueryResult, QueryError> {
+    async fn evaluate(&self, changes: Option<DataChanges>) -> Result<QueryResult, QueryError> {
         let PlannedQuery { engine, plan, .. } = &self.query;
         let result = self.query.clone().run().await?;
+        // What it lacks would also make it look cheap.
+        if !self.may_keep(&result, changes.as_ref()) {
+            return Ok(result);
+        }
         // Short steps make many samples out of few.
         let samples = result.stats.samples_read.max(result.stats.samples_peak);
         if self.is_cheap(samples) {
             engine.results.put(&self.key, CacheEntry::Cheap { samples });
-        } else if let (Some(mark), QueryValue::Matrix(series)) = (mark, &result.value)
+        } else if let (Some(changes), QueryValue::Matrix(series)) = (changes, &result.value)
             && engine.results.takes(size_bytes(series))
         {
             let notices = StepNotices::from_result(&result, self.query.text);
-            self.keep(mark, plan.query.start_ms, series.clone(), notices, &result);
+            self.keep(changes.now, plan.query.start_ms, series.clone(), notices);
         } else {
             engine.results.remove(&self.key);
         }
@@ -155,7 +164,7 @@ impl ReusableQuery<'_> {
         &self,
         known: Arc<CachedResult>,
         reused_steps: usize,
-        now: &DataMark,
+        changes: &DataChanges,
     ) -> Result<Option<QueryResult>, QueryError> {
         let grid = self.query.plan.query;
         let rest = if reused_steps < grid.steps {
@@ -180,7 +189,9 @@ impl ReusableQuery<'_> {
             known.notices.join(kept, StepNotices::from_result(&rest, self.query.text))
         };
         // Data that is missing now would be missing from the earlier steps too.
-        let Some(notices) = notices.filter(|_| !rest.has_passing_notice()) else { return Ok(None) };
+        let Some(notices) = notices.filter(|_| is_explained(&rest, &changes.absence_warnings)) else {
+            return Ok(None);
+        };
         let warnings = notices.warnings.clone();
         let infos = notices.write_infos(requested, self.query.text);
         if infos.len() > self.query.engine.config.annotations_max {
@@ -196,23 +207,20 @@ impl ReusableQuery<'_> {
             .await?;
         let value = QueryValue::Matrix(series);
         memory.resize(value.size_bytes()).map_err(storage::StorageError::from)?;
-        self.keep(now.clone(), first_ms, all, notices, &rest);
+        if self.may_keep(&rest, Some(changes)) {
+            self.keep(changes.now.clone(), first_ms, all, notices);
+        }
         Ok(Some(QueryResult { value, warnings, infos, reused_steps, memory: Arc::new(memory), ..rest }))
     }
 
-    /// Caches a result, unless it lacks data that is only temporarily missing.
-    fn keep(
-        &self,
-        mark: DataMark,
-        first_ms: TimestampMs,
-        series: Vec<MatrixSeries>,
-        notices: StepNotices,
-        result: &QueryResult,
-    ) {
-        let is_stale = |by: ReadBy| matches!(by, ReadBy::Stale { .. });
-        if result.has_passing_notice() || self.query.data.reads().iter().any(|read| is_stale(read.by)) {
-            return;
-        }
+    /// Returns whether a result has current data of all sources, except those whose absence is a part of the mark.
+    fn may_keep(&self, result: &QueryResult, changes: Option<&DataChanges>) -> bool {
+        let absence_warnings = changes.map(|changes| changes.absence_warnings.as_slice()).unwrap_or_default();
+        let is_stale = self.query.data.reads().iter().any(|read| matches!(read.by, ReadBy::Stale { .. }));
+        !is_stale && is_explained(result, absence_warnings)
+    }
+
+    fn keep(&self, mark: DataMark, first_ms: TimestampMs, series: Vec<MatrixSeries>, notices: StepNotices) {
         let result = CachedResult {
             mark,
             first_ms,

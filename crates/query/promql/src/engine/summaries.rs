@@ -119,7 +119,9 @@ async fn changes_since(
         calls.push(data.changes(mark, requests));
     }
     let changes = join_all(calls).await;
-    // Over several clusters, a series' labels may depend on the range that is selected.
-    let is_of_one = |changes: &DataChanges| changes.now.clusters.len() <= 1;
+    // Over several clusters, a series' labels may depend on the range that is selected. A summary has no room for the warning
+    // about an absent one.
+    let is_of_one =
+        |changes: &DataChanges| changes.now.clusters.len() <= 1 && changes.absence_warnings.is_empty();
     group_of.into_iter().map(|group| changes[group].clone().filter(is_of_one)).collect()
 }

@@ -178,7 +178,11 @@ impl Queryable for DividedData {
     }
 
     async fn changes(&self, since: &DataMark, _: &[SelectRequest]) -> Option<DataChanges> {
-        Some(DataChanges { now: since.clone(), unchanged_until_ms: TimestampMs::MAX })
+        Some(DataChanges {
+            now: since.clone(),
+            unchanged_until_ms: TimestampMs::MAX,
+            absence_warnings: Vec::new(),
+        })
     }
 
     fn partitions(&self) -> Vec<SeriesPartition> {

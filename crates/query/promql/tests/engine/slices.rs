@@ -111,7 +111,11 @@ impl Queryable for SteadyCounters {
 
     /// Knows of no earlier moment, as after a restart.
     async fn changes(&self, since: &DataMark, _: &[SelectRequest]) -> Option<DataChanges> {
-        Some(DataChanges { now: since.clone(), unchanged_until_ms: TimestampMs::MIN })
+        Some(DataChanges {
+            now: since.clone(),
+            unchanged_until_ms: TimestampMs::MIN,
+            absence_warnings: Vec::new(),
+        })
     }
 
     async fn label_names(&self, _: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {

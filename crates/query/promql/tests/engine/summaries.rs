@@ -80,7 +80,11 @@ impl Queryable for TrackedData {
         let known = (since.era as usize).checked_sub(1);
         let oldest = |known: usize| self.written[known..].iter().copied().min().unwrap_or(TimestampMs::MAX);
         let now = DataMark { era: 1 + self.written.len() as u64, ..DataMark::default() };
-        Some(DataChanges { now, unchanged_until_ms: known.map_or(TimestampMs::MIN, oldest) })
+        Some(DataChanges {
+            now,
+            unchanged_until_ms: known.map_or(TimestampMs::MIN, oldest),
+            absence_warnings: Vec::new(),
+        })
     }
 
     async fn label_names(&self, request: &LabelRequest) -> Result<LabelResponse<String>, StorageError> {

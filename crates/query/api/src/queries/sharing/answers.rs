@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::SharedCall;
 use super::key::SharingKey;
-use crate::ApiError;
+use crate::{ApiError, ViewSource};
 
 /// The cache has a quarter of the result cache's size.
 const RESULT_CACHE_DIVISOR: u64 = 4;
@@ -28,7 +28,8 @@ pub(super) struct SharedAnswer {
     value_bytes: u64,
     warnings: Vec<String>,
     infos: Vec<String>,
-    pub(super) is_complete: bool,
+    /// The warnings and infos that say what it lacks.
+    passing_notices: Vec<String>,
     answered_at: Instant,
 }
 
@@ -50,7 +51,23 @@ async fn run_copy<T: Send + 'static>(
     copied.map_err(|error| ApiError::Internal(format!("the result could not be copied: {error}")))
 }
 
+/// Returns whether an answer with these passing notices lacks nothing but clusters that are known to be away now.
+pub(super) fn are_still_true<'a>(notices: impl Iterator<Item = &'a String>, views: &dyn ViewSource) -> bool {
+    let mut notices = notices.peekable();
+    // Most answers have none, and need no look at the clusters.
+    if notices.peek().is_none() {
+        return true;
+    }
+    let absence_warnings = views.absence_warnings();
+    notices.all(|notice| absence_warnings.contains(notice))
+}
+
 impl SharedAnswer {
+    /// Returns whether all that it lacks is still missing, so that a query that arrives now may take it.
+    pub(super) fn is_valid(&self, views: &dyn ViewSource) -> bool {
+        are_still_true(self.passing_notices.iter(), views)
+    }
+
     /// Returns a result and its copy. The caller has reserved `value_bytes` for that.
     pub(super) async fn copy_from(
         result: QueryResult,
@@ -59,8 +76,9 @@ impl SharedAnswer {
         let (value, result) = run_copy(value_bytes, move || (result.value.clone(), result)).await?;
         let warnings = result.warnings.clone();
         let infos = result.infos.clone();
-        let is_complete = !result.has_passing_notice();
-        let answer = Self { value, value_bytes, warnings, infos, is_complete, answered_at: Instant::now() };
+        let passing_notices = result.passing_notices().cloned().collect();
+        let answer =
+            Self { value, value_bytes, warnings, infos, passing_notices, answered_at: Instant::now() };
         Ok((result, Arc::new(answer)))
     }
 
@@ -91,7 +109,8 @@ impl RecentAnswers {
     }
 
     pub(super) fn keep(&self, key: &Arc<SharingKey>, answer: &Arc<SharedAnswer>) {
-        let notices: usize = answer.warnings.iter().chain(&answer.infos).map(String::len).sum();
+        let notices: usize =
+            answer.warnings.iter().chain(&answer.infos).chain(&answer.passing_notices).map(String::len).sum();
         let bytes = ENTRY_BYTES + key.size_bytes() + answer.value_bytes + notices as u64;
         if bytes <= self.bytes_max / ANSWER_DIVISOR {
             let evicted = self.kept.lock().insert(Arc::clone(key), Arc::clone(answer), bytes);

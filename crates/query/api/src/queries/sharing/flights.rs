@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::SharedCall;
 use super::answers::SharedAnswer;
 use super::key::SharingKey;
-use crate::{QueryAdmission, Steps};
+use crate::{QueryAdmission, Steps, ViewSource};
 
 /// How long a flight goes on without a caller. A dashboard's refresh sends its requests again well within that.
 const LINGER: Duration = Duration::from_secs(1);
@@ -189,10 +189,14 @@ impl FlightWaiter {
     }
 
     /// Returns `None` if the flight ends without an answer for this call.
-    pub(super) async fn wait_for_answer(&mut self, call: &SharedCall) -> Option<Arc<SharedAnswer>> {
+    pub(super) async fn wait_for_answer(
+        &mut self,
+        call: &SharedCall,
+        views: &dyn ViewSource,
+    ) -> Option<Arc<SharedAnswer>> {
         self.has_ended.changed().await.ok()?;
         let answer = self.flight.answer.lock().as_ref().map(|(answer, _)| Arc::clone(answer));
         // What an earlier query lacked may have been back when this one arrived.
-        answer.filter(|answer| answer.is_complete || self.flight.began_after(call))
+        answer.filter(|answer| self.flight.began_after(call) || answer.is_valid(views))
     }
 }

@@ -86,7 +86,11 @@ impl PlanReader<'_> {
         let task = NodeTask { node, first: 0, steps: grid.steps, form: ResultForm::ClusterLocal };
         let selects = plan.part(self.expr, &[task], self.engine.config())?.selects;
         let since = known.as_ref().map_or_else(DataMark::default, |known| known.mark.clone());
-        let Some(changes) = self.data.changes(&since, &selects).await else { return Ok(None) };
+        let changes = self.data.changes(&since, &selects).await;
+        // These steps are kept without warnings, and rules use them too.
+        let Some(changes) = changes.filter(|changes| changes.absence_warnings.is_empty()) else {
+            return Ok(None);
+        };
         let mut all = FoldedSeries::new(node, None, budget);
         if let Some(known) = known {
             let next_ms = grid.time(self.count_unchanged(plan, node, &known, changes.unchanged_until_ms)?);
