@@ -18,12 +18,15 @@ pub(super) fn query_to_wire(query: &AskedQuery) -> wire::AskedQuery {
         user,
         rule_group,
         may_queue: query.may_queue,
+        tenant: query.tenant.as_deref().unwrap_or_default().to_owned(),
+        running_max: query.running_max.and_then(|count| u32::try_from(count).ok()).unwrap_or_default(),
     }
 }
 
 pub(crate) fn query_from_wire(wire: wire::AskedQuery) -> AskedQuery {
-    let [dashboard, panel, user, rule_group] =
-        [wire.dashboard, wire.panel, wire.user, wire.rule_group].map(|name| QueryOrigin::cut_name(&name));
+    let [dashboard, panel, user, rule_group, tenant] =
+        [wire.dashboard, wire.panel, wire.user, wire.rule_group, wire.tenant]
+            .map(|name| QueryOrigin::cut_name(&name));
     AskedQuery {
         text: wire.text.into(),
         steps: Steps {
@@ -33,5 +36,7 @@ pub(crate) fn query_from_wire(wire: wire::AskedQuery) -> AskedQuery {
         },
         origin: Arc::new(QueryOrigin { dashboard, panel, user, rule_group, is_through_hub: true }),
         may_queue: wire.may_queue,
+        tenant: (!tenant.is_empty()).then(|| Arc::from(tenant)),
+        running_max: (wire.running_max > 0).then_some(wire.running_max as usize),
     }
 }

@@ -46,6 +46,11 @@ pub struct AskedQuery {
     pub origin: Arc<QueryOrigin>,
     /// Whether it moves to the lane of large queries if it is one. A query on which an alert may depend does not.
     pub may_queue: bool,
+    /// The tenant in whose queue its parts wait in other clusters. It gives no right and takes none. `None` if the caller has all
+    /// tenants, and for a query on which an alert may depend, which must not wait behind its tenant's dashboards.
+    pub tenant: Option<Arc<str>>,
+    /// That tenant's limit `running_queries`, if it has one.
+    pub running_max: Option<usize>,
 }
 
 impl QueryOrigin {

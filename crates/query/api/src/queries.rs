@@ -233,11 +233,14 @@ impl Queries {
             gate.reader == ReaderClass::Rule,
         ) {
             Ok(()) => {
+                let may_queue = gate.reader == ReaderClass::Dashboard;
                 let query = AskedQuery {
                     text: Arc::clone(&tracked.report.text),
                     steps: request.steps,
                     origin: Arc::clone(&scope.origin),
-                    may_queue: gate.reader == ReaderClass::Dashboard,
+                    may_queue,
+                    tenant: scope.caller.tenant().filter(|_| may_queue).cloned(),
+                    running_max: scope.caller.limits().running_queries.filter(|_| may_queue),
                 };
                 let context = QueryContext::new(gate, scope, Some(query), tracked.began, timeout);
                 match call {

@@ -68,7 +68,7 @@ impl QueryContext {
         began: Instant,
         timeout: Duration,
     ) -> Self {
-        let options = gate.options(&scope.caller);
+        let options = gate.options(&scope.caller, query.as_ref());
         let permit = Arc::new(QueryPermit {
             gate: Arc::clone(gate),
             options,
@@ -278,6 +278,32 @@ mod tests {
             drop([(); 20].map(|()| admitted(&gate)));
             running.pop();
             next.admit().now_or_never().expect("one has ended").expect("it is admitted");
+        }
+    }
+
+    /// Returns a part of a hub's query that has asked for a permit once.
+    fn through_hub(gate: &Arc<QueryGate>, tenant: &str, running_max: Option<usize>) -> QueryContext {
+        let query = AskedQuery {
+            text: "up".into(),
+            steps: crate::Steps::instant(model::TimestampMs(0)),
+            origin: Arc::default(),
+            may_queue: true,
+            tenant: Some(tenant.into()),
+            running_max,
+        };
+        let scope = ReadScope::new(&Caller::UNRESTRICTED, Completeness::Strict);
+        let context = QueryContext::new(gate, scope, Some(query), Instant::now(), Duration::from_secs(60));
+        drop(context.admit().now_or_never());
+        context
+    }
+
+    #[tokio::test]
+    async fn one_tenant_of_a_hub_leaves_permits_to_another() {
+        for (running_max, expected) in [(None, 10), (Some(15), 15)] {
+            let gate = QueryGate::new(&QueryLimits::default(), ReaderClass::Dashboard);
+            let crowd = [(); 30].map(|()| through_hub(&gate, "shop", running_max));
+            assert_eq!(crowd.iter().filter(|query| query.is_admitted()).count(), expected);
+            assert!(through_hub(&gate, "payments", None).is_admitted());
         }
     }
 

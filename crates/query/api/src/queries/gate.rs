@@ -19,8 +19,8 @@ use storage::ReaderClass;
 use tokio::time::Instant;
 
 use super::fair_semaphore::{FairSemaphore, NoPermit, Permit, QueueOptions};
-use crate::ApiError;
 use crate::sources::QueryLimits;
+use crate::{ApiError, AskedQuery};
 
 /// All remote lanes together run as many queries as this many full ones. Each query may hold data while it waits.
 const FULL_LANES_MAX: usize = 4;
@@ -144,14 +144,14 @@ impl QueryGate {
         Some(LanePermit { _lane: semaphore, _running: running, remote })
     }
 
-    /// Returns the queue in which a caller waits.
-    pub(super) fn options(&self, caller: &Caller) -> QueueOptions {
+    /// Returns the queue in which a caller waits. A hub calls for all tenants, and its query says whose it is.
+    pub(super) fn options(&self, caller: &Caller, query: Option<&AskedQuery>) -> QueueOptions {
         let limits = caller.limits();
-        let name = caller.tenant().cloned();
+        let name = caller.tenant().or_else(|| query?.tenant.as_ref()).cloned();
         let usual = if name.is_some() { self.limits.concurrency_max.div_ceil(2) } else { usize::MAX };
         QueueOptions {
             name,
-            running_max: limits.running_queries.unwrap_or(usual),
+            running_max: limits.running_queries.or_else(|| query?.running_max).unwrap_or(usual),
             waiting_max: limits.queued_queries.unwrap_or(usize::MAX),
         }
     }
