@@ -59,6 +59,19 @@ pub enum ApiError {
         /// How many the listener has.
         connections_max: usize,
     },
+    /// The queries of one tenant hold so many connections that the rest must stay free for others.
+    #[error(
+        "too many queries of tenant {tenant:?}: they hold {held} of --web.max-connections={connections_max}, and the rest is kept \
+         for others: try again later"
+    )]
+    TenantConnectionsFull {
+        /// The tenant's name.
+        tenant: String,
+        /// How many connections its queries hold.
+        held: usize,
+        /// How many the listener has.
+        connections_max: usize,
+    },
     /// The query was refused a permit because of its tenant's other queries.
     #[error("{message}")]
     TenantLimit {
@@ -126,6 +139,7 @@ impl ApiError {
             }
             Self::QueueFull { .. }
             | Self::ConnectionsFull { .. }
+            | Self::TenantConnectionsFull { .. }
             | Self::TenantLimit { .. }
             | Self::AdminDisabled => ErrorKind::Unavailable,
             Self::NotFound(_) => ErrorKind::NotFound,

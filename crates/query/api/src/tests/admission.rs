@@ -218,3 +218,26 @@ async fn queries_are_refused_before_they_hold_all_connections() {
     open.truncate(5);
     assert_eq!(get(&routes, "query?query=1").await.0, 200);
 }
+
+#[tokio::test]
+async fn the_crowd_of_one_tenant_leaves_connections_to_the_others() {
+    let mut memory = Memory::new();
+    memory.hangs = true;
+    let limits = QueryLimits { connections_max: 16, ..QueryLimits::default() };
+    let (routes, _) = limited_routes(memory, Arc::default(), EngineConfig::default(), limits);
+    let ask_as = |tenant: &str, query: &str| {
+        let caller = Caller::for_rule(tenant, TenantScope::All, None);
+        let request = Request::get(format!("/api/v1/query?query={query}")).extension(caller);
+        ask(&routes, request.body(Body::empty()).expect("a sound request")).boxed_local()
+    };
+    let mut open = Vec::from([(); 9].map(|()| ask_as("shop", "up")));
+    for request in &mut open {
+        assert!(futures::poll!(request).is_pending());
+    }
+    let (status, body) = ask_as("shop", "1").await;
+    let text = body["error"].as_str().expect("a text");
+    assert!(status == 503 && text.contains(r#"tenant "shop": they hold 9 of"#), "{text}");
+    assert_eq!(ask_as("payments", "1").await.0, 200);
+    open.pop();
+    assert_eq!(ask_as("shop", "1").await.0, 200);
+}
