@@ -62,7 +62,7 @@ def start_monitor(lab: Lab, name: str, args: argparse.Namespace, job: Job) -> Sy
 
 def start_victoria(lab: Lab, peers: str, job: Job, rule_file: str) -> System:
     """Starts one server and vmagent, and vmalert if there are rules."""
-    # Its queries may then wait for their turn as long as those of the others.
+    # Its queries may then wait for a permit as long as those of the others.
     system = systems.victoria(lab, peers, "-search.maxQueueDuration=2m")
     flags = {
         "vmagent": [

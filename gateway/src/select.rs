@@ -129,7 +129,7 @@ impl SelectQuery {
             Ok([(_, series)]) => series,
             Err(parts) => {
                 let merged =
-                    service::WorkSize::Large.run_in(memory.work_pool(), move || merge_blocks(parts)).await;
+                    service::WorkLength::Long.run_in(memory.work_pool(), move || merge_blocks(parts)).await;
                 merged.map_err(|error| {
                     status(ErrorKind::Internal, format!("merging blocks was aborted: {error}"))
                 })?

@@ -9,7 +9,7 @@ use head::{Head, HeadError, HeadSelection, SelectionCache};
 use model::{MatchOp, Matcher, SeriesForm, TimeRange, TimestampMs};
 use proto::error::kind_of_status;
 use selection::{ExternalLabels, FormReport, SelectedPart, SeriesSelector, merge_heads};
-use service::WorkSize;
+use service::WorkLength;
 use storage::{MemoryReservation, QueryMemory, SelectRequest, SeriesSet, StorageError, WantedSamples};
 use tonic::Status;
 
@@ -49,7 +49,7 @@ impl HeadsOfRequest {
         let series_max = self.series_max;
         let selections = Arc::clone(&self.selections);
         let external = Arc::clone(&self.external);
-        let size = WorkSize::small_if(head.selects_quickly(&matchers));
+        let size = WorkLength::short_if(head.selects_quickly(&matchers));
         let memory = memory.clone();
         let task = HeadTask { head: Arc::clone(head), from_ms, size, pool: memory.work_pool() };
         self.size.check(&task, &matchers).await?;

@@ -16,7 +16,7 @@ const COMPILERS_MAX: usize = 4;
 
 static COMPILERS: LazyLock<BlockingLimit> = LazyLock::new(|| BlockingLimit::new(COMPILERS_MAX));
 
-/// Waits for its turn, and runs work that compiles patterns off the async threads.
+/// Waits for a permit, and runs work that compiles patterns off the async threads.
 ///
 /// # Errors
 /// If the work panicked.

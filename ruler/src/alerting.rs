@@ -26,7 +26,7 @@ use cluster::{ClusterLevel, StateError};
 use config::rules::AlertingRule;
 use futures::{StreamExt, TryStreamExt};
 use model::{Epoch, LabelSet, TimeRange, TimestampMs};
-use service::{ServiceContext, WorkSize};
+use service::{ServiceContext, WorkLength};
 use session::{ClusterSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
 
@@ -243,7 +243,7 @@ impl GroupAlerts {
         }
         let times = self.settings.times;
         let shared = Arc::clone(&alerts);
-        let size = WorkSize::small_if(found.len() + alerts.lock().alert_count() <= INLINE_ALERTS_MAX);
+        let size = WorkLength::short_if(found.len() + alerts.lock().alert_count() <= INLINE_ALERTS_MAX);
         let work = size.run(move || {
             let mut alerts = shared.lock();
             let outcome = match left_out {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use access::FollowedTenants;
 use config::rules::RecordingRule;
 use model::{LabelSet, SampleValue, TimestampMs};
-use service::WorkSize;
+use service::WorkLength;
 use session::ClusterSession;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 
@@ -35,7 +35,7 @@ impl GroupRecorder {
         rule: &RecordingRule,
         result: Vec<QuerySample>,
     ) -> Result<RuleSeries, RulerError> {
-        let size = WorkSize::small_if(result.len() <= INLINE_SERIES_MAX);
+        let size = WorkLength::short_if(result.len() <= INLINE_SERIES_MAX);
         let rule = rule.clone();
         let limit = self.group.limit;
         let state = self.session.state();

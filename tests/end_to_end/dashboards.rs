@@ -219,7 +219,7 @@ const ROWS: [(&str, &[DashboardPanel]); 7] = [
             lines(
                 "Under way",
                 "short",
-                "Running or waiting for their turn.",
+                "Running or waiting for a permit.",
                 &[("sum by (instance) (prometheus_engine_queries{})", "{{instance}}")],
             ),
             lines(

@@ -11,7 +11,7 @@ use proto::convert::reader_from_wire;
 use proto::error::status;
 use proto::selectors::selectors_from_wire;
 use proto::store::{LabelsRequest, SeriesResponse, StringsResponse};
-use service::WorkSize;
+use service::WorkLength;
 use storage::{MemoryReservation, QueryMemory};
 use tonic::Status;
 
@@ -145,7 +145,7 @@ impl StoreService {
                 let reader =
                     self.blocks.get(&meta).await.map_err(|error| error_mapper.status(&meta, &error))?;
                 let gathered = Arc::clone(&union);
-                let size = WorkSize::small_if(are_few && is_quick(&reader, &query));
+                let size = WorkLength::short_if(are_few && is_quick(&reader, &query));
                 let added = size
                     .run_in(query.memory.work_pool(), move || {
                         add_block(&reader, &query, &BlockDeletes(deletes), &union)

@@ -8,7 +8,7 @@ use head::{Head, HeadError, LABEL_SET_OVERHEAD_BYTES, SelectionCache, SeriesList
 use model::{ErrorKind, Matcher, TimeRange};
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::store::{ListForm, SeriesResponse, StringsResponse};
-use service::WorkSize;
+use service::WorkLength;
 use storage::{MemoryReservation, QueryMemory, ReaderClass, StorageError};
 use tonic::Status;
 
@@ -115,7 +115,7 @@ impl HeadListing {
     fn plan_tasks(&self, is_quick: impl Fn(&Head) -> bool) -> Result<Vec<HeadTask>, Status> {
         let mut tasks = Vec::with_capacity(self.reads.len());
         for read in &self.reads {
-            let size = WorkSize::small_if(is_quick(&read.head));
+            let size = WorkLength::short_if(is_quick(&read.head));
             tasks.push(HeadTask {
                 head: Arc::clone(&read.head),
                 from_ms: read.from_ms,
@@ -146,7 +146,7 @@ impl HeadListing {
         });
         let (lists, _reservations): (Vec<L>, Vec<MemoryReservation>) = parts.await?.into_iter().unzip();
         let size =
-            WorkSize::small_if(lists.iter().map(|list| list.len()).sum::<usize>() <= INLINE_ENTRIES_MAX);
+            WorkLength::short_if(lists.iter().map(|list| list.len()).sum::<usize>() <= INLINE_ENTRIES_MAX);
         let limit = self.limit.unwrap_or(usize::MAX);
         let memory = self.memory.clone();
         let merged = size

@@ -7,7 +7,7 @@ use head::{Head, HeadError, HeadSelection, HeadSeries, SelectionCache};
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use proto::frame::FrameBuilder;
 use proto::store::SelectFrame;
-use service::WorkSize;
+use service::WorkLength;
 use storage::{QueryMemory, ReaderClass, StorageError};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -55,7 +55,7 @@ impl HeadSelect {
     /// Sends the series of one head, a frame at a time, until all are sent or the reader is gone.
     async fn send_head(&self, head: Arc<Head>, from_ms: TimestampMs) -> Result<(), StorageError> {
         let Self { range, newest_only, limit, .. } = *self;
-        let size = WorkSize::small_if(head.selects_quickly(&self.matchers));
+        let size = WorkLength::short_if(head.selects_quickly(&self.matchers));
         // A selection checks by itself, with each slice, that the head still has its samples.
         let task = HeadTask { head, from_ms: TimestampMs::MAX, size, pool: self.reader.work_pool() };
         self.size.check(&task, &self.matchers).await?;

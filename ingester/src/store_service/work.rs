@@ -1,4 +1,4 @@
-//! Runs the work of a read on heads, off the async threads where it is large, and turns its failures into responses.
+//! Runs the work of a read on heads, off the async threads where it is long, and turns its failures into responses.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use futures::{StreamExt, TryStreamExt};
 use head::{Head, HeadError};
 use model::{ErrorKind, TimestampMs};
 use proto::error::{large_read, memory_short, status};
-use service::WorkSize;
+use service::WorkLength;
 use storage::{MemoryError, ReaderClass, StorageError, WorkPool};
 use tonic::Status;
 
@@ -20,8 +20,8 @@ pub(crate) struct HeadTask {
     pub(crate) head: Arc<Head>,
     /// The first ms that the head answers for.
     pub(crate) from_ms: TimestampMs,
-    pub(crate) size: WorkSize,
-    /// Where large work runs.
+    pub(crate) size: WorkLength,
+    /// Where long work runs.
     pub(crate) pool: WorkPool,
 }
 
@@ -31,7 +31,7 @@ impl HeadTask {
         Self {
             head: Arc::clone(head),
             from_ms: TimestampMs::MAX,
-            size: WorkSize::Large,
+            size: WorkLength::Long,
             pool: reader.work_pool(),
         }
     }

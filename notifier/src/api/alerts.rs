@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use model::labels::quote;
 use model::{LabelSet, TimestampMs};
 use serde_json::Value;
-use service::WorkSize;
+use service::WorkLength;
 use storage::ReaderClass;
 
 use super::body::{self, BodyObject, ReceivedRequest, WRONG_FORM};
@@ -127,7 +127,7 @@ pub(super) async fn post(
     request: Request,
 ) -> Result<Response, ApiError> {
     let request = body::receive(request).await?;
-    let size = WorkSize::small_if(request.body.len() <= SMALL_BODY_BYTES_MAX);
+    let size = WorkLength::short_if(request.body.len() <= SMALL_BODY_BYTES_MAX);
     let store = Arc::clone(&api.store);
     let (commands, refusal) = size.run(move || read_posted(&api, &caller, &request)).await??;
     // Valid alerts are accepted even if others are invalid.

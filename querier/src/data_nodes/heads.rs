@@ -291,7 +291,7 @@ where
     async fn ask_replica<'r>(&self, address: &'r str, begun: Arc<Notify>) -> RequestOutcome<'r, T> {
         let call = |channel| self.send(channel, &begun, self.heads, Consistency::Replica, self.age_max());
         let attempt = self.nodes.call_replica(self.heads[0].shard, address.to_owned(), &call).await;
-        // Every replica has its own turn, so there is no need to follow a redirect.
+        // Every replica is asked anyway, so there is no need to follow a redirect.
         (ReadTarget::Replica(address), attempt.without_redirect(address).map(|response| vec![response]))
     }
 

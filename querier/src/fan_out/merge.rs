@@ -15,7 +15,7 @@ use promql::ORIGIN_LABEL;
 use selection::{
     ExternalLabels, PartSeries, ReplicaDedup, SeriesKind, ending_at, merge_replicas, merge_series, seamed,
 };
-use service::WorkSize;
+use service::WorkLength;
 use storage::{
     MemoryReservation, QuerySeries, SelectRequest, SeriesSamples, SeriesSet, StorageError, WorkPool,
 };
@@ -44,7 +44,7 @@ pub(super) async fn side_by_side(
         all.sort_by(|a, b| a.labels.cmp(&b.labels));
         all
     };
-    WorkSize::Large.run_in(pool, sort).await.map_err(not_merged)
+    WorkLength::Long.run_in(pool, sort).await.map_err(not_merged)
 }
 
 /// Merges the responses to a select. `clusters` are all that the querier knows.
@@ -67,7 +67,7 @@ pub(super) async fn by_origin(
     let kind = SeriesKind::from(request.aggregate);
     let mut merger =
         SeriesMerger { range: request.range, kind, clusters, memory, apart: None, differing: None };
-    let size = WorkSize::small_if(readable.len() <= 1);
+    let size = WorkLength::short_if(readable.len() <= 1);
     let merged = size
         .run_in(merger.memory.work_pool(), move || merger.merge(readable).map(|series| (series, merger)))
         .await;

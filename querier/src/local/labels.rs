@@ -10,7 +10,7 @@ use model::{ErrorKind, LabelSet, MatchOp, Matcher, TimeRange};
 use proto::convert::{matcher_to_wire, matchers_to_wire};
 use proto::store::{self as wire, LabelsRequest};
 use selection::ExternalLabels;
-use service::WorkSize;
+use service::WorkLength;
 use storage::{LabelRequest, LabelResponse, StorageError};
 
 use super::late;
@@ -93,7 +93,7 @@ impl ClusterView {
             self.list(self.series_call(), wire_request).await?;
         // Decoding and sorting a long list would hold up the pushes that this querier passes on.
         let size =
-            WorkSize::small_if(lists.iter().map(PeerList::size_bytes).sum::<u64>() <= INLINE_BYTES_MAX);
+            WorkLength::short_if(lists.iter().map(PeerList::size_bytes).sum::<u64>() <= INLINE_BYTES_MAX);
         let external = Arc::clone(&self.external);
         let selected = request.clone();
         let merged = size

@@ -31,7 +31,7 @@ use proto::scrape::TargetsResponse;
 use proto::selectors::{matchers_from_wire, selectors_from_wire};
 use proto::store::{self, MetadataResponse, SeriesResponse, StringsResponse};
 use selection::PartSeries;
-use service::WorkSize;
+use service::WorkLength;
 use storage::{
     DataMark, LabelRequest, Queryable, ResolutionRange, SelectRequest, StorageError, WantedSamples, WorkPool,
 };
@@ -235,7 +235,7 @@ impl ClustersService {
         };
         let frames = self.read_for_query(scope, run).await?.unwrap_or_default();
         let part = async |frame: Bytes| {
-            let size = WorkSize::small_if(frame.len() <= INLINE_PACK_BYTES_MAX);
+            let size = WorkLength::short_if(frame.len() <= INLINE_PACK_BYTES_MAX);
             let packed = size.run_in(WorkPool::People, move || pack_bytes(&frame)).await;
             let packed = packed
                 .map_err(|error| status(ErrorKind::Internal, format!("compression failed: {error}")))?;

@@ -38,7 +38,7 @@ pub enum ReaderClass {
 }
 
 impl ReaderClass {
-    /// Returns the pool for the reader's large work.
+    /// Returns the pool for the reader's long work.
     pub fn work_pool(self) -> WorkPool {
         match self {
             Self::Dashboard | Self::GrafanaRule => WorkPool::People,
@@ -199,7 +199,7 @@ impl QueryMemory {
         MemoryPool::new(u64::MAX).query(u64::MAX)
     }
 
-    /// Returns the pool for the query's large work.
+    /// Returns the pool for the query's long work.
     pub fn work_pool(&self) -> WorkPool {
         self.0.1.reader.work_pool()
     }
@@ -286,7 +286,7 @@ pub struct MemoryReservation {
 }
 
 impl MemoryReservation {
-    /// Returns the pool for the large work of the query that holds it.
+    /// Returns the pool for the long work of the query that holds it.
     pub fn work_pool(&self) -> WorkPool {
         self.memory.work_pool()
     }

@@ -40,7 +40,7 @@ impl BlockingLimit {
         Self(Arc::new(Semaphore::new(threads_max)))
     }
 
-    /// Waits for its turn, and runs work as [`blocking`] does.
+    /// Waits for a permit, and runs work as [`blocking`] does.
     ///
     /// # Errors
     /// If the work panicked on another thread.
@@ -60,20 +60,20 @@ impl BlockingLimit {
 
 /// How long some CPU-bound work takes, as far as is known beforehand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WorkSize {
+pub enum WorkLength {
     /// A fraction of a millisecond at most, which is about what it takes to wake another thread.
-    Small,
+    Short,
     /// Longer, or not known.
-    Large,
+    Long,
 }
 
-impl WorkSize {
-    /// Returns `Small` if the condition holds.
-    pub fn small_if(is_small: bool) -> Self {
-        if is_small { Self::Small } else { Self::Large }
+impl WorkLength {
+    /// Returns `Short` if the condition holds.
+    pub fn short_if(is_short: bool) -> Self {
+        if is_short { Self::Short } else { Self::Long }
     }
 
-    /// Runs small work in place, and large work as [`blocking`] does.
+    /// Runs short work in place, and long work as [`blocking`] does.
     ///
     /// # Errors
     /// If the work panicked on another thread.
@@ -82,12 +82,12 @@ impl WorkSize {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
         match self {
-            Self::Small => Ok(work()),
-            Self::Large => blocking(work).await,
+            Self::Short => Ok(work()),
+            Self::Long => blocking(work).await,
         }
     }
 
-    /// Runs the work of a read as [`Self::run`] does, but large work takes its turn in a pool.
+    /// Runs the work of a read as [`Self::run`] does, but long work takes its turn in a pool.
     ///
     /// # Errors
     /// If the work panicked on another thread.
@@ -96,7 +96,7 @@ impl WorkSize {
         pool: WorkPool,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
-        if self == Self::Small || Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        if self == Self::Short || Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
             return Ok(work());
         }
         pool.run(work).await

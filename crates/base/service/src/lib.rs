@@ -27,7 +27,7 @@ pub mod tls;
 
 pub use alarm_inputs::AlarmInputs;
 pub use backoff::Backoff;
-pub use blocking::{BlockingLimit, WorkSize, blocking};
+pub use blocking::{BlockingLimit, WorkLength, blocking};
 pub use context::ServiceContext;
 pub use error::{ServiceError, chain};
 pub use metrics::MetricsRegistry;

@@ -1,4 +1,4 @@
-//! The threads on which the large work of reads runs: one pool for rules, and one for people.
+//! The threads on which the long work of reads runs: one pool for rules, and one for people.
 //!
 //! The system divides processor time equally among threads. With a thread for each read, a crowd of viewers would leave too little
 //! for rules, and for the async threads that carry heartbeats and writes. So a pool runs one job for each core, and its jobs take
@@ -65,7 +65,7 @@ impl WorkPool {
     /// Adds the metrics of both pools to a registry.
     pub fn register(registry: &mut Registry) {
         LazyLock::force(&POOLS);
-        let help = "Time that the large work of reads waited for a turn on a thread";
+        let help = "Time that the long work of reads waited for a turn on a thread";
         registry.register("norn_work_pool_wait_seconds", help, WAITS.clone());
     }
 

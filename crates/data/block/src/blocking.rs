@@ -1,7 +1,7 @@
 //! Moves CPU-bound work off the async threads.
 
 use model::ErrorReason;
-use service::WorkSize;
+use service::WorkLength;
 use work_pool::WorkPool;
 
 use crate::error::BlockError;
@@ -11,12 +11,12 @@ pub(crate) async fn on_blocking_thread<T: Send + 'static>(
     object: &str,
     work: impl FnOnce() -> Result<T, BlockError> + Send + 'static,
 ) -> Result<T, BlockError> {
-    run(WorkSize::Large, None, object, work).await
+    run(WorkLength::Long, None, object, work).await
 }
 
-/// Runs CPU-bound work on an object as [`WorkSize::run`] does; that of a query has a pool.
+/// Runs CPU-bound work on an object as [`WorkLength::run`] does; that of a query has a pool.
 pub(crate) async fn run<T: Send + 'static>(
-    size: WorkSize,
+    size: WorkLength,
     pool: Option<WorkPool>,
     object: &str,
     work: impl FnOnce() -> Result<T, BlockError> + Send + 'static,

@@ -19,7 +19,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use model::{
     BlockMeta, ErrorKind, IntervalAggregate, LabelSet, Matcher, MetricMetadata, TimeRange, TimeRanges,
 };
-use service::WorkSize;
+use service::WorkLength;
 use storage::{MemoryReservation, QueryMemory};
 
 pub(crate) use self::open_block::OpenBlock;
@@ -181,7 +181,7 @@ impl BlockReader {
         let key = &self.block.meta.chunks_object.key;
         let plan = move || block.plan(&matchers, range, aggregate, limits, &of_query);
         let SelectPlan { labels, fetches, mut held } =
-            blocking::run(WorkSize::small_if(is_small), pool, key, plan).await?;
+            blocking::run(WorkLength::short_if(is_small), pool, key, plan).await?;
         let fetches = stream::iter(fetches).map(|(fetch, mut held)| async move {
             let rows = self.pages.fetch(fetch, range, pool).await?;
             held.resize(rows.iter().map(|(.., chunks)| chunks_bytes(chunks)).sum())?;
@@ -204,7 +204,7 @@ impl BlockReader {
             series.retain(|series| !series.chunks.is_empty());
             Ok(SelectedSeries { series, memory: held })
         };
-        blocking::run(WorkSize::small_if(is_small), pool, key, sort).await
+        blocking::run(WorkLength::short_if(is_small), pool, key, sort).await
     }
 
     pub(crate) fn pages(&self) -> &PageReader {

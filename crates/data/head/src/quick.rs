@@ -1,4 +1,4 @@
-//! Decides which reads are small enough to run on an async thread: waking another thread takes longer.
+//! Decides which reads are short enough to run on an async thread: waking another thread takes longer.
 //!
 //! No check here waits for the lock. While the writer holds it, no read is quick.
 

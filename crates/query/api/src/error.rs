@@ -39,8 +39,8 @@ pub enum ApiError {
     },
     /// All permits to run are in use, and the queue is full.
     #[error(
-        "too many queries: {limit} run and --query.max-queued={queued_max} wait for their \
-         turn: try again later"
+        "too many queries: {limit} run and --query.max-queued={queued_max} wait for a \
+         permit: try again later"
     )]
     QueueFull {
         /// The flag that limits how many queries run at once, with its value.

@@ -1,14 +1,16 @@
 //! The queries of one process: admission, queueing, tracking and cancellation.
 //!
-//! 1. A query is entered in the list of active ones (`tracking`). Unless it is `blocked`, it waits for a permit to run. The wait counts against the
-//!    query's timeout, and the queue is bounded. Before that, it may wait for an equal query (`sharing`).
-//! 2. It runs with a view of the data. Its `context` carries the caller, the deadline and the permit, and says when an attempt
-//!    must be repeated.
-//! 3. However it ends - result, error, timeout, cancelled by id, or dropped because its caller went away - its
-//!    permit is released and its entry removed.
+//! A query is listed as active (`tracking`), and refused if it is `blocked`. If an equal query runs or has just run, it waits for that
+//! one and usually takes its answer (`sharing`). Otherwise it waits for a permit in the local lane of its `gate`, where each tenant has
+//! a queue (`fair_semaphore`), and is evaluated over a new view of the data. When it turns out to need another source, or to be large,
+//! it exchanges its permit for one in the lane of such queries. If that lane is full, its `context` discards the attempt, and the query
+//! waits there and begins again. A query is *large* if one request to a leader matches more than 2,000 series. While it runs, its long
+//! work waits for turns on the threads of a `work_pool`, and a read of blocks waits for a permit of its gateway. So it waits in four
+//! places: for an equal query, a lane, a thread and a gateway, and one timeout covers them all. However it ends, its permit is
+//! released and its entry removed. If its caller leaves, it first goes on for as long as an equal query may want its answer.
 //!
-//! Queries, reads of labels, the queries of rules and those of Grafana's alerts each have their own `gate`, where tenants take
-//! turns at a `fair_semaphore`. Every view is `scoped` to its caller here, so no handler can forget that.
+//! Queries, reads of labels, the queries of rules and those of Grafana's alerts each have their own gate. Every view is `scoped` to
+//! its caller here, so no handler can forget that.
 
 mod blocked;
 mod context;
@@ -151,7 +153,7 @@ impl Queries {
         self.ports.views.external_names()
     }
 
-    /// Evaluates a query in its turn. Cancel-safe: dropping the future stops the query wherever it is.
+    /// Evaluates a query once it has a permit. Cancel-safe: dropping the future stops the query wherever it is.
     ///
     /// # Errors
     /// The errors of the engine; [`ApiError::QueueFull`] and [`ApiError::QueueTimeout`] when it gets no permit.
@@ -320,7 +322,7 @@ impl Queries {
         ScopedView::around(views.view(context), &context.read_scope().caller, self.ports.now_ms)
     }
 
-    /// Runs a read that is no PromQL query, such as one of labels, in its turn. `read` may be called again with a newer view.
+    /// Runs a read that is no PromQL query, such as one of labels, once it has a permit. `read` may be called again with a newer view.
     ///
     /// # Errors
     /// The errors of `read`; [`ApiError::QueueFull`] and [`ApiError::QueueTimeout`] when it gets no permit.

@@ -274,7 +274,7 @@ impl QueryPushdown<'_> {
         // A slice that turns out too large holds all of the query's memory for a moment, which would fail the other parts.
         let is_long =
             plan.selects.iter().any(|select| span_ms(select.range) >= engine.config.long_range_ms());
-        let _turn = if is_long { Some(budget.turn.lock().await) } else { None };
+        let _long_read = if is_long { Some(budget.long_read.lock().await) } else { None };
         let summarized = &SummarizedSets::default();
         let data = partition.raw.as_ref();
         let reader = PlanReader {

@@ -7,7 +7,7 @@ use model::ErrorKind;
 use proto::clusters::Packed;
 use proto::pack::{PackableMessage, UnpackError, unpack_bytes};
 use proto::weight::{WeightError, check_list};
-use service::WorkSize;
+use service::WorkLength;
 
 /// Maximum size of a list once it is decompressed. Requests for lists have no memory budget, so this is what a store of
 /// this cluster may send too.
@@ -28,7 +28,7 @@ pub(super) async fn unpack_list<M: PackableMessage>(packed: Packed) -> Result<M,
         );
         return Err((ErrorKind::LimitExceeded, text));
     }
-    let size = WorkSize::small_if(packed.size.max(packed.zstd.len() as u64) <= INLINE_UNPACK_BYTES_MAX);
+    let size = WorkLength::short_if(packed.size.max(packed.zstd.len() as u64) <= INLINE_UNPACK_BYTES_MAX);
     let list = size.run_in(storage::WorkPool::People, move || decode_list::<M>(&packed)).await;
     list.map_err(|error| (ErrorKind::Internal, format!("decompression failed: {error}")))?
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::{ErrorKind, TimeRange};
-use service::WorkSize;
+use service::WorkLength;
 use work_pool::WorkPool;
 
 use super::open_block::{Fetch, fetches};
@@ -67,7 +67,7 @@ impl PageReader {
         let ranges: Vec<Range<u64>> = fetch.iter().map(|(page, _)| page.bytes.clone()).collect();
         let parts = self.reader.read_parts(key, &ranges).await?;
         let is_small = parts.iter().map(|part| part.len() as u64).sum::<u64>() <= INLINE_PAGE_BYTES_MAX;
-        blocking::run(WorkSize::small_if(is_small), pool, key, move || {
+        blocking::run(WorkLength::short_if(is_small), pool, key, move || {
             let mut rows = Vec::with_capacity(fetch.iter().map(|(_, wanted)| wanted.len()).sum());
             for ((page, wanted), bytes) in fetch.iter().zip(parts) {
                 read_page(&table, page, wanted, bytes, &range, &mut rows)?;

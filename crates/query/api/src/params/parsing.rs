@@ -22,7 +22,7 @@ pub(crate) async fn off_thread<T: Send + 'static>(
     parsed.map_err(|error| ApiError::Internal(format!("the request could not be parsed: {error}")))
 }
 
-/// Reserves the memory of parsed matchers, which a request holds while it waits for its turn.
+/// Reserves the memory of parsed matchers, which a request holds while it waits for a permit.
 pub(crate) fn reserve_matchers<'a>(
     matchers: impl Iterator<Item = &'a Matcher>,
     memory: &RequestMemory,

@@ -1,5 +1,5 @@
-//! Permits to run, with a queue for each tenant. A free permit goes to the waiting tenant that has the fewest, ties in turn. When
-//! the queues together are full, the longest loses its newest query.
+//! Permits to run, with a queue for each tenant. A free permit goes to the waiting tenant that has the fewest, or else to the one
+//! that was served longest ago. When the queues together are full, the longest loses its newest query.
 //!
 //! Invariant: while a permit is free, whoever waits is at its tenant's limit. A queue exists only while it has queries.
 
@@ -39,7 +39,7 @@ pub(super) struct FairSemaphore {
 struct SemaphoreState {
     running: usize,
     waiting: usize,
-    /// Numbers waiters and turns.
+    /// Numbers waiters and permits.
     clock: u64,
     queues: HashMap<QueueName, TenantQueue>,
 }
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_tenants_take_turns() {
+    fn equal_tenants_alternate() {
         let semaphore = FairSemaphore::new(1, 100);
         let mut held = ask(&semaphore, "first", 1).ok();
         let mut waiting: Vec<_> =

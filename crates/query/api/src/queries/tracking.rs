@@ -17,7 +17,7 @@ use crate::sources::{QueryReport, QueryRequest, Steps};
 /// How much of a query's text is kept while it runs, and after.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// A query that runs or waits for its turn.
+/// A query that runs or waits for a permit.
 #[derive(Clone, Debug)]
 pub struct ActiveQuery {
     /// The id for cancelling it; unique in this process.
@@ -32,7 +32,7 @@ pub struct ActiveQuery {
     pub started_ms: TimestampMs,
     /// How long ago that was.
     pub age: Duration,
-    /// Whether it still waits for its turn.
+    /// Whether it still waits for a permit.
     pub is_waiting: bool,
     /// How many samples it decoded so far.
     pub samples_read: u64,

@@ -173,7 +173,7 @@ pub struct QueryReport {
     pub text: Arc<str>,
     /// The evaluation times; `None` if the caller gave none.
     pub steps: Option<Steps>,
-    /// How long it waited for its turn.
+    /// How long it waited for a permit.
     pub queued: Duration,
     /// How long it ran after that.
     pub evaluated: Duration,

@@ -47,7 +47,7 @@ async fn beyond_the_permits_queries_wait_and_beyond_the_queue_they_are_refused()
     assert!(futures::poll!(&mut waiting).is_pending());
     let (status, body) = get(&routes, "query?query=1").await;
     assert_eq!((status, body["errorType"].as_str()), (503, Some("unavailable")));
-    let text = "too many queries: --query.max-concurrency=1 run and --query.max-queued=1 wait for their turn: try again later";
+    let text = "too many queries: --query.max-concurrency=1 run and --query.max-queued=1 wait for a permit: try again later";
     assert_eq!(body["error"], text);
     assert_eq!(get(&routes, "status/buildinfo").await.0, 200);
     let (_, list) = get(&routes, "status/active_queries").await;

@@ -24,7 +24,7 @@ pub(crate) struct QueryBudget {
     /// How many samples are held.
     held: AtomicU64,
     /// Held by the part of the query that reads a long range.
-    pub(crate) turn: tokio::sync::Mutex<()>,
+    pub(crate) long_read: tokio::sync::Mutex<()>,
     pub(crate) memory: QueryMemory,
 }
 
@@ -44,7 +44,7 @@ struct RunState {
 impl QueryBudget {
     pub(crate) fn new(samples_max: u64, timeout: Duration, memory: QueryMemory) -> Self {
         let run = Arc::new(RunState { samples_max, timeout, ..RunState::default() });
-        Self { run, held: AtomicU64::new(0), turn: tokio::sync::Mutex::default(), memory }
+        Self { run, held: AtomicU64::new(0), long_read: tokio::sync::Mutex::default(), memory }
     }
 
     /// Returns the budget for work that may fail without failing the query. The samples that it holds are forgotten with it.
@@ -52,7 +52,7 @@ impl QueryBudget {
         Self {
             run: Arc::clone(&self.run),
             held: AtomicU64::new(self.held.load(Ordering::Relaxed)),
-            turn: tokio::sync::Mutex::default(),
+            long_read: tokio::sync::Mutex::default(),
             memory: self.memory.clone(),
         }
     }

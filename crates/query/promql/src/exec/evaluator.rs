@@ -33,7 +33,7 @@ pub(super) struct Evaluator<'a> {
     step_samples: Option<&'a StepSamples>,
     /// By node: the results that their parents have not used yet.
     results: Vec<Option<HeldResult>>,
-    /// The subqueries that were evaluated in slices, until their turn comes.
+    /// The subqueries that were evaluated in slices, until they are needed.
     pub(super) subqueries: Vec<FoldedSubquery>,
     repeats: RepeatedResults<'a>,
     annotations: QueryAnnotations,
