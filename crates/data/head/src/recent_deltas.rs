@@ -10,7 +10,7 @@ use hashbrown::HashSet;
 use model::{SampleValue, TimeRange, TimestampMs};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// How many deltas are remembered: about 9 MB. All replicas must use the same value.
+/// How many deltas are remembered: 9 to 14 MB. All replicas must use the same value.
 const DELTAS_MAX: usize = 1 << 18;
 
 /// The fingerprints of the deltas that a head counted last.
@@ -63,6 +63,11 @@ impl RecentDeltas {
         }
         self.order.push_back((fingerprint, end_ms));
         self.fingerprints.insert(fingerprint);
+    }
+
+    /// Returns how much heap memory it holds.
+    pub fn size_bytes(&self) -> usize {
+        self.order.capacity() * size_of::<(u64, TimestampMs)>() + self.fingerprints.allocation_size()
     }
 
     /// Writes its bytes for a snapshot.
