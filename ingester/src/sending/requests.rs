@@ -77,7 +77,8 @@ impl RequestBuilder {
             }
             let value = samples.value(position);
             if matches!(value, SampleValue::Float(_)) || self.client.config().sends_histograms {
-                let what = RemoteValue::Sample { time_ms, start_ms: samples.start(position), value };
+                let what =
+                    RemoteValue::Sample { time_ms, start_ms: samples.start_without_mark(position), value };
                 self.decoded.push_back(RemoteItem { labels: labels.clone(), what });
             }
         }

@@ -2,6 +2,7 @@
 //!
 //! Invariants: a counted delta that ends at or after the last cut has a sample at its end, so one without is new; a total that
 //! starts, or continues after a pause, has a *baseline* sample before it, so that `increase` sees the first delta.
+//! A sample at another time than the end of its delta has a [`DeltaMark`].
 //!
 //! Only deltas with a [`DeltaOrigin`] follow the rules of cluster level 9, so older logs replay as they were applied.
 //!
@@ -11,7 +12,7 @@ use std::sync::Arc;
 
 use batch::{DeltaOrigin, ExistingSample, RefusalKind};
 use model::histogram::EXPONENTIAL_SCHEMA_MIN;
-use model::{FloatHistogram, SampleValue, Samples, SeriesRef, TimeRange, TimestampMs};
+use model::{DeltaMark, FloatHistogram, SampleValue, Samples, SeriesRef, TimeRange, TimestampMs};
 
 use crate::recent_deltas::{fingerprint, fingerprint_with_origin};
 use crate::series::ChunkCopies;
@@ -19,6 +20,8 @@ use crate::state::{HeadState, SampleVerdict};
 
 /// How far before a delta's end its baseline can be. Some senders name the start of their process in each delta.
 const INTERVAL_MS_MAX: i64 = 600_000;
+/// How often OpenTelemetry's SDKs export by default. A longer pause or delay shows in a graph.
+const USUAL_INTERVAL_MS: i64 = 60_000;
 /// How much later than otherwise a total's zero is at most. Another stored form of the series may have had the previous total, whose
 /// overtaken deltas lie just after its end. Readers merge the forms, and a zero among those would hide one or count it again.
 const ZERO_DELAY_MS_MAX: i64 = 100;
@@ -27,27 +30,40 @@ const TOTAL_BUCKETS_MAX: usize = 320;
 /// A histogram's total may start again once in each such period, to regain the resolution of its deltas.
 const REFINEMENT_PERIOD_MS: i64 = 7_200_000;
 
+/// The change of a series within an interval.
+pub(crate) struct IncomingDelta {
+    /// The leader's time in the log entry.
+    pub(crate) stamp_ms: TimestampMs,
+    pub(crate) series: SeriesRef,
+    pub(crate) interval: TimeRange,
+    pub(crate) origin: Option<DeltaOrigin>,
+    pub(crate) value: SampleValue,
+}
+
+impl IncomingDelta {
+    /// Returns the mark of a sample that is stored for it at some time.
+    fn mark_at(&self, time_ms: TimestampMs) -> Option<DeltaMark> {
+        let is_late = time_ms.ms_since(self.interval.end) > USUAL_INTERVAL_MS;
+        let mark = if is_late { DeltaMark::Late } else { DeltaMark::Uneven };
+        (self.origin.is_some() && time_ms != self.interval.end).then_some(mark)
+    }
+}
+
 impl HeadState {
-    /// Adds the change within an interval to a series. Returns `None` for an unknown ref.
-    pub(crate) fn add_delta(
-        &mut self,
-        stamp_ms: TimestampMs,
-        series: SeriesRef,
-        interval: TimeRange,
-        origin: Option<DeltaOrigin>,
-        delta: SampleValue,
-    ) -> Option<SampleVerdict> {
+    /// Adds a delta to its series. Returns `None` for an unknown ref.
+    pub(crate) fn add_delta(&mut self, delta: &IncomingDelta) -> Option<SampleVerdict> {
+        let IncomingDelta { stamp_ms, series, interval, origin, .. } = *delta;
         let series_hash = self.slots.by_ref(series)?.hash;
-        if delta.is_stale() {
-            return self.append_value(stamp_ms, series, interval.end, delta);
+        if delta.value.is_stale() {
+            return self.store_for(delta, interval.end, delta.value.clone());
         }
         if !self.is_strict {
-            return self.count_delta(stamp_ms, series, interval, origin, &delta);
+            return self.count_delta(delta);
         }
         if self.is_deleted(series, interval.end) {
             return Some(SampleVerdict::Refused(RefusalKind::Deleted));
         }
-        let without_origin = fingerprint(series_hash, interval, &delta);
+        let without_origin = fingerprint(series_hash, interval, &delta.value);
         // Also for a delta with an origin, which may be the retry of one from before the cluster's level was raised.
         if self.recent_deltas.contains(without_origin) {
             return Some(if origin.is_some() {
@@ -63,14 +79,24 @@ impl HeadState {
         }
         let is_movable = origin.is_some_and(|origin| origin.is_movable);
         let verdict = if is_movable && self.is_new_backlog(stamp_ms, interval.end) {
-            self.add_after_newest(stamp_ms, series, &delta)?
+            self.add_after_newest(delta)?
         } else {
-            self.count_delta(stamp_ms, series, interval, origin, &delta)?
+            self.count_delta(delta)?
         };
         if matches!(verdict, SampleVerdict::Accepted) {
             Arc::make_mut(&mut self.recent_deltas).insert(fingerprint, interval.end);
         }
         Some(verdict)
+    }
+
+    /// Stores a sample in the series of a delta.
+    fn store_for(
+        &mut self,
+        delta: &IncomingDelta,
+        time_ms: TimestampMs,
+        value: SampleValue,
+    ) -> Option<SampleVerdict> {
+        self.append_value(delta.stamp_ms, delta.series, time_ms, value, delta.mark_at(time_ms))
     }
 
     /// Returns whether a delta that is not remembered ends before the last cut, is not too old, and was certainly never counted.
@@ -81,34 +107,27 @@ impl HeadState {
     }
 
     /// Adds a delta that is not known to be a retry.
-    fn count_delta(
-        &mut self,
-        stamp_ms: TimestampMs,
-        series: SeriesRef,
-        interval: TimeRange,
-        origin: Option<DeltaOrigin>,
-        delta: &SampleValue,
-    ) -> Option<SampleVerdict> {
-        let end_ms = interval.end;
-        let newest = self.newest_sample(series)?;
-        if self.is_too_new(stamp_ms, end_ms) {
+    fn count_delta(&mut self, delta: &IncomingDelta) -> Option<SampleVerdict> {
+        let end_ms = delta.interval.end;
+        let newest = self.newest_sample(delta.series)?;
+        if self.is_too_new(delta.stamp_ms, end_ms) {
             return Some(SampleVerdict::Refused(RefusalKind::TooNew));
         }
         if newest.as_ref().is_some_and(|(newest_ms, _)| end_ms <= *newest_ms) {
-            return self.add_late_delta(stamp_ms, series, end_ms, delta);
+            return self.add_late_delta(delta);
         }
         if end_ms < self.sealed_until_ms {
             return Some(SampleVerdict::Refused(RefusalKind::TooOld));
         }
-        let start_ms = interval.start.clamp(end_ms.saturating_sub(INTERVAL_MS_MAX), end_ms);
-        if origin.is_some()
+        let start_ms = delta.interval.start.clamp(end_ms.saturating_sub(INTERVAL_MS_MAX), end_ms);
+        if delta.origin.is_some()
             && let Some((newest_ms, total)) = newest
             && newest_ms < end_ms.align_down(REFINEMENT_PERIOD_MS)
-            && is_finer(delta, &total)
+            && is_finer(&delta.value, &total)
         {
-            return self.start_total(stamp_ms, series, self.baseline_ms(start_ms, newest_ms), end_ms, delta);
+            return self.start_total(delta, self.baseline_ms(start_ms, newest_ms), end_ms);
         }
-        self.append_total(stamp_ms, series, TimeRange::new(start_ms, end_ms), delta)
+        self.append_total(delta, TimeRange::new(start_ms, end_ms))
     }
 
     /// Returns the time of a baseline. It is not the delta's start itself: that is the end of the previous delta, which may still come.
@@ -119,53 +138,58 @@ impl HeadState {
     /// Appends a zero, and the delta as the new total. Without the zero, a total that starts above the old one would not show its reset.
     fn start_total(
         &mut self,
-        stamp_ms: TimestampMs,
-        series: SeriesRef,
+        delta: &IncomingDelta,
         baseline_ms: TimestampMs,
         end_ms: TimestampMs,
-        delta: &SampleValue,
     ) -> Option<SampleVerdict> {
         let delay_ms_max = if self.is_strict { ZERO_DELAY_MS_MAX } else { 0 };
         let delay_ms = (end_ms.ms_since(baseline_ms) / 4).clamp(0, delay_ms_max);
-        let zero_ms = baseline_ms.saturating_add(delay_ms).min(end_ms);
-        self.append_value(stamp_ms, series, zero_ms, zero_like(delta))?;
-        self.append_value(stamp_ms, series, end_ms.max(zero_ms.saturating_add(1)), delta.clone())
+        let zero = (baseline_ms.saturating_add(delay_ms), zero_like(&delta.value));
+        self.append_with_baseline(delta, zero, (end_ms, delta.value.clone()))
     }
 
-    /// Appends the total with a delta that ends after the newest sample, and a baseline if one is needed.
+    /// Appends a baseline and a total. If there is no room before the total's time, the baseline takes that, and the total is 1 ms later.
+    fn append_with_baseline(
+        &mut self,
+        delta: &IncomingDelta,
+        (baseline_ms, baseline): (TimestampMs, SampleValue),
+        (end_ms, total): (TimestampMs, SampleValue),
+    ) -> Option<SampleVerdict> {
+        let baseline_ms = baseline_ms.min(end_ms);
+        self.store_for(delta, baseline_ms, baseline)?;
+        self.store_for(delta, end_ms.max(baseline_ms.saturating_add(1)), total)
+    }
+
+    /// Appends the total with a delta, as that of an interval that ends after the newest sample, and a baseline if one is needed.
     fn append_total(
         &mut self,
-        stamp_ms: TimestampMs,
-        series: SeriesRef,
+        delta: &IncomingDelta,
         TimeRange { start: start_ms, end: end_ms }: TimeRange,
-        delta: &SampleValue,
     ) -> Option<SampleVerdict> {
-        let newest = self.newest_sample(series)?;
+        let newest = self.newest_sample(delta.series)?;
         let newest_ms = newest.as_ref().map_or(TimestampMs::MIN, |(newest_ms, _)| *newest_ms);
         // A total that was deleted starts again: readers would see neither its baseline nor where its amount comes from.
-        let newest = newest.filter(|_| !(self.is_strict && self.is_deleted(series, newest_ms)));
+        let newest = newest.filter(|_| !(self.is_strict && self.is_deleted(delta.series, newest_ms)));
         let baseline_ms = self.baseline_ms(start_ms, newest_ms);
-        let Some((total, before)) = newest.and_then(|(_, before)| Some((sum(&before, delta)?, before)))
+        let Some((total, before)) =
+            newest.and_then(|(_, before)| Some((sum(&before, &delta.value)?, before)))
         else {
-            return self.start_total(stamp_ms, series, baseline_ms, end_ms, delta);
+            return self.start_total(delta, baseline_ms, end_ms);
         };
         // A baseline before each delta would halve the mean distance of samples, by which `rate` extrapolates.
         let was_idle = start_ms.ms_since(newest_ms) > end_ms.ms_since(start_ms) / 2;
-        if was_idle && baseline_ms < end_ms {
-            self.append_value(stamp_ms, series, baseline_ms, before)?;
+        // Without room before the end, a baseline delays the total. That is worth it only if an anchored range could not see the old one.
+        let was_long_idle = delta.origin.is_some() && start_ms.ms_since(newest_ms) > USUAL_INTERVAL_MS;
+        if was_idle && (baseline_ms < end_ms || was_long_idle) {
+            return self.append_with_baseline(delta, (baseline_ms, before), (end_ms, total));
         }
-        self.append_value(stamp_ms, series, end_ms, total)
+        self.store_for(delta, end_ms, total)
     }
 
     /// Handles a delta that does not end after the newest sample. Stored totals never change, so one that was not counted yet is
-    /// added just after the newest, and a sample without a change marks its own end.
-    fn add_late_delta(
-        &mut self,
-        stamp_ms: TimestampMs,
-        series: SeriesRef,
-        end_ms: TimestampMs,
-        delta: &SampleValue,
-    ) -> Option<SampleVerdict> {
+    /// added just after the newest, and a sample without a change shows its own end.
+    fn add_late_delta(&mut self, delta: &IncomingDelta) -> Option<SampleVerdict> {
+        let (series, end_ms) = (delta.series, delta.interval.end);
         let earlier =
             self.read_series(series, TimeRange::new(end_ms.saturating_sub(INTERVAL_MS_MAX), end_ms))?;
         let last = earlier.len().checked_sub(1);
@@ -173,46 +197,41 @@ impl HeadState {
         if let Some(at) = at_end {
             if !self.is_strict {
                 let before = at.checked_sub(1).map(|before| earlier.value(before));
-                return Some(judge_repeated(before.as_ref(), &earlier.value(at), delta));
+                return Some(judge_repeated(before.as_ref(), &earlier.value(at), &delta.value));
             }
             // It may be a retry or another worker's. A refusal neither counts twice nor loses it silently.
             if self.recent_deltas.may_have_forgotten(end_ms) {
                 return Some(conflict_with(&earlier.value(at)));
             }
         }
-        // No sample can mark its end any more, and only blocks know whether there is one.
+        // No sample can show its end any more, and only blocks know whether there is one.
         if end_ms < self.sealed_until_ms {
             return Some(SampleVerdict::Refused(RefusalKind::TooOld));
         }
         if at_end.is_none() {
-            let mut mark = match last {
+            let mut unchanged = match last {
                 Some(before) => earlier.value(before),
                 None => self.read_series(series, TimeRange::new(end_ms, TimestampMs::MAX))?.value(0),
             };
             // A copy of a staleness marker could be skipped, and one of a deleted total would bring it back.
             let is_deleted = last.is_some_and(|before| self.is_deleted(series, earlier.timestamps[before]));
-            if self.is_strict && (mark.is_stale() || is_deleted) {
-                mark = zero_like(delta);
+            if self.is_strict && (unchanged.is_stale() || is_deleted) {
+                unchanged = zero_like(&delta.value);
             }
-            match self.append_value(stamp_ms, series, end_ms, mark)? {
+            match self.store_for(delta, end_ms, unchanged)? {
                 SampleVerdict::Accepted => {}
                 refused => return Some(refused),
             }
         }
-        self.add_after_newest(stamp_ms, series, delta)
+        self.add_after_newest(delta)
     }
 
     /// Adds a delta 1 ms after the series' newest sample, or after the last cut if that is later. The baseline is then at the cut.
-    fn add_after_newest(
-        &mut self,
-        stamp_ms: TimestampMs,
-        series: SeriesRef,
-        delta: &SampleValue,
-    ) -> Option<SampleVerdict> {
-        let newest_ms = self.slots.by_ref(series)?.newest_ms().unwrap_or(TimestampMs::MIN);
+    fn add_after_newest(&mut self, delta: &IncomingDelta) -> Option<SampleVerdict> {
+        let newest_ms = self.slots.by_ref(delta.series)?.newest_ms().unwrap_or(TimestampMs::MIN);
         let start_ms = newest_ms.max(self.sealed_until_ms.saturating_sub(1));
         let end_ms = newest_ms.max(self.sealed_until_ms).saturating_add(1);
-        self.append_total(stamp_ms, series, TimeRange::new(start_ms, end_ms), delta)
+        self.append_total(delta, TimeRange::new(start_ms, end_ms))
     }
 
     /// Returns the newest sample of a series, if it has one; the outer `None` is for an unknown ref.

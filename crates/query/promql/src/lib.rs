@@ -12,7 +12,7 @@
 //! 5. `exec`: `exec::evaluator` walks over the nodes and gives each operator its operands. `exec::selector` and
 //!    `exec::range` read samples, the other modules turn tables of floats and histograms (`exec::vector`) into such
 //!    tables; `exec::partial` is a table that travels. Memory is charged before it is allocated (`exec::meter`).
-//! 6. `value`, `annotation`, `explain`: what the caller gets.
+//! 6. `value`, `annotation` with `delta_advice`, `explain`: what the caller gets.
 //!
 //! `series_parts` finds the parts of an aggregation, and `rewrite` changes single nodes of a query: both help
 //! users to look into a result.
@@ -25,6 +25,7 @@
 mod annotation;
 pub mod ast;
 mod control;
+mod delta_advice;
 mod engine;
 mod error;
 mod exec;

@@ -2,11 +2,12 @@
 
 use batch::{BatchOutcome, BatchSample, ExistingSample, RefusalKind, SeriesSlot, WideSample};
 use model::ids::hash_within_shard;
-use model::{LabelSet, SampleValue, SeriesRef, TimeRange, TimestampMs};
+use model::{DeltaMark, LabelSet, SampleValue, SeriesRef, TimeRange, TimestampMs};
 
 use super::HeadState;
 use crate::HeadConfig;
 use crate::chunk_log::ChunkStore;
+use crate::deltas::IncomingDelta;
 use crate::handoff::{HandoffSample, HandoffSeries};
 use crate::journal::StoredSample;
 use crate::limits::{HeadLimits, OmittedSeries, SeriesOmission};
@@ -176,8 +177,8 @@ impl HeadState {
             None => self.append(stamp_ms, series, sample.time_ms, sample.value),
             Some(wide) if wide.is_delta => {
                 let interval = TimeRange::new(wide.start_ms, sample.time_ms);
-                let delta = AnySample::from_batch(sample, Some(wide)).value;
-                self.add_delta(stamp_ms, series, interval, wide.origin, delta)
+                let value = AnySample::from_batch(sample, Some(wide)).value;
+                self.add_delta(&IncomingDelta { stamp_ms, series, interval, origin: wide.origin, value })
             }
             Some(_) => self.append(stamp_ms, series, sample.time_ms, AnySample::from_batch(sample, wide)),
         };
@@ -234,15 +235,17 @@ impl HeadState {
         }
     }
 
-    /// Appends a sample of any kind without a start timestamp. Returns `None` for an unknown ref.
+    /// Appends a sample that the head itself makes, without a start timestamp. Returns `None` for an unknown ref.
     pub(crate) fn append_value(
         &mut self,
         stamp_ms: TimestampMs,
         series: SeriesRef,
         time_ms: TimestampMs,
         value: SampleValue,
+        mark: Option<DeltaMark>,
     ) -> Option<SampleVerdict> {
-        self.append(stamp_ms, series, time_ms, AnySample { start_ms: TimestampMs::ZERO, value })
+        let start_ms = mark.map_or(TimestampMs::ZERO, DeltaMark::to_start);
+        self.append(stamp_ms, series, time_ms, AnySample { start_ms, value })
     }
 
     /// Returns whether a time is further ahead of the leader's clock than allowed.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use batch::{AppendBatch, BatchBuilder, BatchOutcome, DeltaOrigin, RefusalKind};
 use model::histogram::HistogramSpan;
-use model::{FloatHistogram, LabelSet, Samples, TimeRange, TimestampMs};
+use model::{DeltaMark, FloatHistogram, LabelSet, Samples, TimeRange, TimestampMs};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -49,14 +49,60 @@ fn add_value(
     )
 }
 
-/// Returns the samples of a range, as a block of it would have them.
-fn stored(head: &Head, range: TimeRange) -> Vec<(i64, f64)> {
+fn read(head: &Head, range: TimeRange) -> Samples {
     let mut samples = Samples::default();
     for series in head.select(&[], TimeRange::ALL, head.published_until_ms(), 10).expect("it is not dropped")
     {
         chunk::read_merged(&series.chunks, range.start, range.end, &mut samples).expect("undamaged");
     }
+    samples
+}
+
+/// Returns the samples of a range, as a block of it would have them.
+fn stored(head: &Head, range: TimeRange) -> Vec<(i64, f64)> {
+    let samples = read(head, range);
     samples.timestamps.iter().map(|time_ms| time_ms.0).zip(samples.floats.iter().copied()).collect()
+}
+
+#[test]
+fn samples_at_other_times_than_the_ends_of_their_deltas_are_marked() {
+    let (uneven, late) = (Some(DeltaMark::Uneven), Some(DeltaMark::Late));
+    let expected = [
+        (4101, uneven),
+        (5000, None),
+        (6000, None),
+        (7000, None),
+        (8000, None),
+        (89_000, None),
+        (89_001, uneven),
+        (90_000, None),
+        (90_001, uneven),
+        (90_002, late),
+    ];
+    for origin in [from_pod(1), None] {
+        let head = head(NOW_MS);
+        for end_ms in [5000, 6000, 7000, 90_000, 89_000, 8000] {
+            assert_eq!(add(&head, origin, end_ms).accepted, 1);
+        }
+        let samples = read(&head, TimeRange::ALL);
+        let marks =
+            (0..samples.len()).map(|at| (samples.timestamps[at].0, DeltaMark::from_start(samples.start(at))));
+        // Logs of earlier levels replay without marks.
+        assert_eq!(marks.collect::<Vec<_>>(), expected.map(|(time_ms, mark)| (time_ms, origin.and(mark))));
+    }
+}
+
+#[test]
+fn a_delta_that_ends_at_the_cut_has_a_baseline_after_a_long_pause() {
+    for (origin, expected) in
+        [(from_pod(1), &[(100_000, 1.0), (100_001, 2.0)][..]), (None, &[(100_000, 2.0)][..])]
+    {
+        let head = head(NOW_MS);
+        add(&head, origin, 5000);
+        head.cut(TimestampMs(100_000));
+        assert_eq!(add(&head, origin, 100_000).accepted, 1);
+        assert_eq!(stored(&head, TimeRange::from_ms(100_000, NOW_MS)), expected);
+    }
 }
 
 #[test]

@@ -74,8 +74,10 @@ impl FoldedSeries {
             // There must be room for the decoded samples; the worker holds the buffer's bytes.
             meter.block_memory().grow((more * SAMPLE_BYTES) as u64)?;
             source.read(range, out)?;
-            if !(keeps_starts && finds_resets) {
+            if !finds_resets {
                 out.start_timestamps.clear();
+            } else if !keeps_starts {
+                out.keep_only_delta_marks();
             }
             if finds_resets {
                 forget_first_hint(out, 0);

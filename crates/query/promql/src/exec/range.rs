@@ -37,6 +37,7 @@ use super::selector::SeriesScan;
 use super::step_values::{StepValues, hull};
 use super::vector::{SeriesMeta, VectorRow, VectorRows};
 use crate::ast::PositionRange;
+use crate::delta_advice;
 use crate::error::QueryError;
 use crate::function::FunctionKind;
 use crate::plan::{StepGrid, TimeReference};
@@ -186,7 +187,11 @@ impl<'a> RangeCall<'a> {
     ) -> Result<(HistogramSeries, Option<IntervalWindows>), QueryError> {
         match &self.range.samples {
             RangeSamples::Stored(scan) => {
-                scan.read(&scan.series[index], out)?;
+                if let Some(mark) = scan.read(&scan.series[index], out)? {
+                    for info in delta_advice::list_infos(self.kind, self.range.reference.mode, mark) {
+                        self.meter.info(self.range.span, info);
+                    }
+                }
                 if scan.reference.coarse.is_some() && counts_gaps(self.kind) {
                     // Intervals hide resets, which are not samples.
                     out.hidden.clear();

@@ -6,7 +6,7 @@ mod smoothed;
 use std::ops::Range;
 use std::sync::Arc;
 
-use model::{SampleValue, TimeRange, TimestampMs, is_stale};
+use model::{DeltaMark, SampleValue, TimeRange, TimestampMs, is_stale};
 use storage::{QuerySeries, Samples};
 
 use super::blocks::{SERIES_BLOCK, in_blocks};
@@ -119,8 +119,12 @@ impl SeriesScan<'_> {
         Ok(row)
     }
 
-    /// Reads the samples of a series that the steps look at.
-    pub(super) fn read(&self, series: &QuerySeries, out: &mut Samples) -> Result<(), QueryError> {
+    /// Reads the samples of a series that the steps look at. Returns the greatest mark that they had.
+    pub(super) fn read(
+        &self,
+        series: &QuerySeries,
+        out: &mut Samples,
+    ) -> Result<Option<DeltaMark>, QueryError> {
         // The newest whole interval of a step, and the one before it, may end before the step's window.
         let slack_ms = self.reference.coarse.map_or(0, |coarse| 2 * coarse.resolution_ms);
         self.read_within(
@@ -145,7 +149,7 @@ impl SeriesScan<'_> {
         series: &QuerySeries,
         range: TimeRange,
         out: &mut Samples,
-    ) -> Result<(), QueryError> {
+    ) -> Result<Option<DeltaMark>, QueryError> {
         out.clear();
         let more = series.samples.sample_count_max().saturating_sub(out.timestamps.capacity());
         if more > 0 {
@@ -160,6 +164,7 @@ impl SeriesScan<'_> {
         } else {
             series.samples.read(range, out)?;
         }
+        let mark = out.take_delta_marks();
         if !self.use_start_timestamps {
             out.start_timestamps.clear();
         }
@@ -170,7 +175,8 @@ impl SeriesScan<'_> {
             step_samples.count(self.plan, out);
         }
         let histograms = out.histograms.iter().map(|(_, histogram)| histogram_samples(histogram));
-        self.meter.count_read(out.len() + histograms.sum::<usize>())
+        self.meter.count_read(out.len() + histograms.sum::<usize>())?;
+        Ok(mark)
     }
 
     /// Returns the samples of a range selector that is the whole query, without staleness markers.

@@ -7,12 +7,14 @@
 //! they ask of the data. [`promqltest`] is the scripts' runner, [`data`] what all of them read from.
 //! [`churn`] and [`slices`] bound the memory of long ranges, and [`summaries`] the samples of long windows.
 //! [`joins`] and [`repeats`] check the work that the planner saves, and [`heads`] the shortcuts in reading a head.
+//! [`deltas`] checks the infos about totals of deltas.
 //! [`formatting`], [`mutations`], [`parser_corpus`] and [`properties`] test the language without evaluating it.
 
 mod churn;
 mod clusters;
 mod coverage;
 mod data;
+mod deltas;
 mod difference;
 mod divided;
 mod formatting;

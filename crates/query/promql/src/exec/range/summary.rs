@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use model::histogram::CounterResetHint;
-use model::{FloatHistogram, SampleValue};
+use model::{DeltaMark, FloatHistogram, SampleValue};
 use storage::Samples;
 
 use crate::exec::accumulate::HistogramTotal;
@@ -89,7 +89,7 @@ impl SummaryKind {
         }
     }
 
-    /// Appends the chosen samples, among them the last; each also stands for those that were left out before it.
+    /// Appends the chosen samples, among them the last; each also stands for those that were left out before it, and has their marks.
     fn keep(self, samples: &Samples, run: Range<usize>, choose: impl Fn(usize) -> bool, out: &mut Samples) {
         let mut first = run.start;
         for at in run.filter(|at| choose(*at)) {
@@ -102,7 +102,12 @@ impl SummaryKind {
                 // Its predecessor is left out, so nobody could find this out again.
                 Arc::make_mut(histogram).reset_hint = CounterResetHint::NotReset;
             }
-            out.push_value(samples.timestamps[at], samples.start(at), value);
+            let mark = samples.start_timestamps.get(first..=at).and_then(DeltaMark::find_greatest);
+            out.push_value(
+                samples.timestamps[at],
+                mark.map_or(samples.start(at), DeltaMark::to_start),
+                value,
+            );
             if self != Self::Resets {
                 out.hide_last(count(samples, first..at + 1) - 1);
             }
@@ -128,7 +133,7 @@ fn continues(samples: &Samples, at: usize) -> bool {
         }
         (before, after) => before.is_none() && after.is_none(),
     };
-    is_alike && samples.start(at - 1) == samples.start(at)
+    is_alike && samples.start_without_mark(at - 1) == samples.start_without_mark(at)
 }
 
 fn is_gauge(histogram: &FloatHistogram) -> bool {
