@@ -1,5 +1,8 @@
 //! OpenTelemetry's deltas count once: through retries, other ingesters, a leader's death, cuts and a split.
 
+mod promise;
+mod senders;
+
 use std::fs;
 use std::ops::Range;
 
