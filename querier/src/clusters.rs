@@ -38,7 +38,7 @@ pub(crate) use self::own::OwnCluster;
 pub(crate) use self::rule_scope::RuleViews;
 use crate::local::late;
 use crate::metrics::EntryMetrics;
-use crate::sources::routes::{choose_routes, drop_answered_assumptions, refuse_copies};
+use crate::sources::routes::{choose_routes, drop_answered_assumptions};
 use crate::sources::same_labels::{leave_one, set_times};
 use crate::sources::thanos_stores::ThanosStores;
 use crate::sources::watch::{FollowedEntry, WatchedStatus};
@@ -161,11 +161,9 @@ impl ClusterSet {
         let (name, mut own) = self.identity();
         let entries = self.entries();
         let status = |entry: &Arc<FollowedEntry>| entry.status().borrow().clone();
-        let mut statuses: Vec<_> =
+        let statuses: Vec<_> =
             entries.iter().map(|entry| (entry.config.name.as_str(), status(entry))).collect();
-        refuse_copies(own.as_ref(), &mut statuses);
-        let mut ways =
-            choose_routes(&name, own.as_ref().map(|own| own.uuid.as_str()), &options.path, &statuses);
+        let mut ways = choose_routes(&name, own.as_ref(), &options.path, &statuses);
         let mirror_of: Vec<_> = entries.iter().map(|entry| entry.config.mirror_of.as_deref()).collect();
         leave_one(&mut ways, &statuses, &mirror_of);
         let far = ways.iter_mut().zip(entries.iter()).flat_map(|(clusters, entry)| {

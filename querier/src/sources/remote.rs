@@ -304,6 +304,10 @@ impl RemoteQuerier {
         if let Some(error) = self.absence_error() {
             return Err(error);
         }
+        // This querier has made up its id, so the entry would not know it.
+        if let Some((_, reason)) = self.problems_behind().find(|(known, _)| known.path.is_empty()) {
+            return Err(self.error(ErrorKind::Unavailable, &reason));
+        }
         // Such a caller cannot pass on the warning.
         if let Some(mixed) = &self.status.mixed
             && self.options.completeness == Completeness::Exact

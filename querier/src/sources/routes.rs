@@ -1,48 +1,51 @@
 //! Chooses the entry through which each cluster is read. Pure.
 //!
-//! 1. [`refuse_copies`] takes an entry for absent if its cluster has the id of another one.
-//! 2. [`choose_routes`] gives each cluster to one entry, and assumes a cluster for each entry that has never answered.
-//! 3. `same_labels` applies `mirror_of` and `since`.
-//! 4. [`drop_answered_assumptions`] drops an assumed cluster that is known by another route.
+//! 1. [`choose_routes`] gives each cluster to one entry. It assumes a cluster for each entry that has never answered, and for each
+//!    cluster that has the id of another one.
+//! 2. `same_labels` applies `mirror_of` and `since`.
+//! 3. [`drop_answered_assumptions`] drops an assumed cluster that is known by another route.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::labels::quote;
 
 use super::known::{KnownCluster, NOT_ANSWERED, Presence};
-use super::watch::{EntryHealth, WatchedStatus};
+use super::watch::WatchedStatus;
 
-/// Treats an entry as one that has never answered if its cluster has the id of the own cluster or of an earlier entry's, but other
-/// labels. Requests name clusters by their ids, so only one of the two could be read, and the other would vanish from answers.
-pub(crate) fn refuse_copies(own: Option<&KnownCluster>, entries: &mut [(&str, WatchedStatus)]) {
-    for position in 0..entries.len() {
-        let Some(copy) = entries[position].1.own_cluster() else { continue };
-        let mut earlier =
-            own.into_iter().chain(entries[..position].iter().filter_map(|(_, status)| status.own_cluster()));
-        let is_original = |known: &&KnownCluster| {
-            known.ready && copy.ready && known.uuid == copy.uuid && known.external != copy.external
-        };
-        let Some(original) = earlier.find(is_original) else { continue };
-        let reason = format!(
-            "it has the id of {}, but other external labels: if it began with a copy of that cluster's disk, give it an empty one",
-            quote(original.title())
-        );
-        let labels = Arc::new(copy.external.clone());
-        let status = &mut entries[position].1;
-        status.health = EntryHealth::Away { reason: reason.into() };
-        status.configured_labels = labels;
-        status.clusters = None;
+/// Replaces a cluster by an assumed one if it has the id of the own cluster or of a nearer one, but other labels. Requests name clusters
+/// by their ids, so only one of the two could be read, and the other would vanish from answers.
+fn refuse_copies(name: &str, own: Option<&KnownCluster>, candidates: &mut [(usize, KnownCluster)]) {
+    // Which one is the copy must not change when one of them fails.
+    candidates.sort_by_key(|(entry, known)| (known.path.len(), *entry));
+    let mut originals: BTreeMap<&str, &KnownCluster> =
+        own.into_iter().filter(|own| own.ready).map(|own| (own.uuid.as_str(), own)).collect();
+    let mut copies = Vec::new();
+    for (position, (_, known)) in candidates.iter().enumerate() {
+        if !known.ready || known.is_assumed() {
+            continue;
+        }
+        let original = *originals.entry(known.uuid.as_str()).or_insert(known);
+        if original.external != known.external {
+            let reason = format!(
+                "it has the id of {}, but other external labels: if it began with a copy of that cluster's disk, give it an empty one",
+                quote(original.title())
+            );
+            let uuid = format!("{name}/{}/{:?}", known.uuid, known.external);
+            copies.push((position, KnownCluster::assume(uuid, &known.name, &known.external, reason.into())));
+        }
+    }
+    for (position, assumed) in copies {
+        candidates[position].1 = assumed;
     }
 }
 
-/// Returns the clusters that are read through each entry. `name` is this querier's name in paths, and `own` the id of its cluster.
+/// Returns the clusters that are read through each entry. `name` is this querier's name in paths, and `own` its cluster.
 /// No route leads through this querier, or through one that the request has `passed`.
 ///
 /// Prefers the route on which a cluster is live, then one without an outage, then the shorter path, then the first entry.
 pub(crate) fn choose_routes(
     name: &str,
-    own: Option<&str>,
+    own: Option<&KnownCluster>,
     passed: &[String],
     entries: &[(&str, WatchedStatus)],
 ) -> Vec<Vec<KnownCluster>> {
@@ -57,7 +60,9 @@ pub(crate) fn choose_routes(
             continue;
         };
         let is_loop = |known: &KnownCluster| known.path.iter().any(|hop| hop == name || passed.contains(hop));
-        for known in clusters.iter().filter(|known| !is_loop(known)) {
+        // The queriers of a copy of the own cluster have this querier's name.
+        let has_own_id = |known: &KnownCluster| known.is_announced_by_member() && known.uuid == name;
+        for known in clusters.iter().filter(|known| !is_loop(known) || has_own_id(known)) {
             let mut known = known.clone();
             if let Some(reason) = absence.clone() {
                 known.presence =
@@ -67,11 +72,12 @@ pub(crate) fn choose_routes(
             candidates.push((entry, known));
         }
     }
+    refuse_copies(name, own, &mut candidates);
     candidates.sort_by_key(|(entry, known)| {
         (known.absence().is_some(), known.outage.is_some(), known.path.len(), *entry)
     });
     let mut routes = vec![Vec::new(); entries.len()];
-    let mut taken: BTreeSet<String> = own.into_iter().map(str::to_owned).collect();
+    let mut taken: BTreeSet<String> = own.into_iter().map(|own| own.uuid.clone()).collect();
     for (entry, known) in candidates {
         if taken.insert(known.uuid.clone()) {
             routes[entry].push(known);
@@ -109,9 +115,12 @@ pub(crate) fn drop_answered_assumptions(own: Option<&KnownCluster>, routes: &mut
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use model::TimestampMs;
 
     use super::*;
+    use crate::sources::watch::EntryHealth;
 
     fn known(uuid: &str, path: &[&str]) -> KnownCluster {
         KnownCluster {
@@ -138,7 +147,7 @@ mod tests {
     #[test]
     fn each_cluster_is_read_by_one_route() {
         let check = |entries: &[(&str, WatchedStatus)], expected: &[&[&str]]| {
-            let routes = choose_routes("me", Some("own"), &["caller".to_owned()], entries);
+            let routes = choose_routes("me", Some(&known("own", &[])), &["caller".to_owned()], entries);
             assert_eq!(list_ids(&routes), expected);
         };
         let near = || vec![known("1", &["x"])];
@@ -189,14 +198,27 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_with_other_labels_counts_as_absent() {
-        let copy =
-            KnownCluster { external: [("cluster".to_owned(), "us".to_owned())].into(), ..known("1", &["1"]) };
-        let mut entries = [live(vec![known("1", &["1"])]), live(vec![known("1", &["1"])]), live(vec![copy])];
-        refuse_copies(None, &mut entries);
-        let routes = choose_routes("me", None, &[], &entries);
-        assert_eq!(list_ids(&routes), [vec!["1"], vec![], vec!["me/e"]]);
-        assert_eq!(routes[2][0].title(), "us");
-        assert!(routes[2][0].absence().is_some_and(|reason| reason.starts_with("it has the id of \"eu\"")));
+    fn a_copy_with_other_labels_counts_as_absent_on_every_route() {
+        let copy = |path: &[&str]| KnownCluster {
+            external: [("cluster".to_owned(), "us".to_owned())].into(),
+            ..known("1", path)
+        };
+        let gone = || EntryHealth::Away { reason: "gone".into() };
+        let own = known("1", &[]);
+        for (own, original, copied) in [
+            (None, live(vec![known("1", &["1"])]), copy(&["1"])),
+            (None, live(vec![known("1", &["west", "1"])]), copy(&["east", "1"])),
+            (None, entry(gone(), vec![known("1", &["1"])]), copy(&["east", "1"])),
+            (Some(&own), live(Vec::new()), copy(&["1"])),
+        ] {
+            let entries = [original, live(vec![copied.clone()]), live(vec![copied])];
+            let routes = choose_routes(own.map_or("me", |own| own.uuid.as_str()), own, &[], &entries);
+            let titles: Vec<&str> =
+                own.into_iter().chain(routes.iter().flatten()).map(KnownCluster::title).collect();
+            assert_eq!(titles, ["eu", "us"]);
+            assert!(
+                routes[1][0].absence().is_some_and(|reason| reason.starts_with("it has the id of \"eu\""))
+            );
+        }
     }
 }
