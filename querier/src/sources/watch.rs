@@ -355,12 +355,15 @@ impl EntryFollower {
         loop {
             drop(statuses.wait_for(has_problem).await);
             let addresses = Arc::clone(&self.status.borrow().addresses);
+            let rank = rank_readable(self.status.borrow().announced());
             let search = self.connections.reach(&addresses, |channel| self.begin_better_watch(channel));
             if let Ok((address, watch)) = search.await {
                 return (address.to_owned(), watch);
             }
             tokio::time::sleep(SEARCH_PAUSE).await;
-            let is_urgent = |status: &WatchedStatus| has_outage(status) || !has_problem(status);
+            let is_urgent = |status: &WatchedStatus| {
+                has_outage(status) || !has_problem(status) || rank_readable(status.announced()) < rank
+            };
             drop(tokio::time::timeout(FURTHER_SEARCH_PAUSE, statuses.wait_for(is_urgent)).await);
         }
     }
