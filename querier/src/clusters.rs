@@ -131,6 +131,16 @@ impl ClusterSet {
         Arc::clone(&self.entries.read())
     }
 
+    /// Returns the files of clusters that have been empty since the start.
+    fn unknown_lists(&self) -> Vec<String> {
+        let entries = self.entries();
+        entries
+            .iter()
+            .filter(|entry| entry.is_unknown_list())
+            .map(|entry| entry.config.name.clone())
+            .collect()
+    }
+
     /// Returns once every entry has answered or failed.
     pub(crate) async fn looked_at(&self) {
         for entry in self.entries().iter() {
@@ -221,7 +231,9 @@ pub async fn probe_clusters(config: &GlobalConfig) -> Result<Vec<OtherCluster>, 
         Engine::new(promql::EngineConfig::default()),
         metrics,
     );
-    files::read_all(config).and_then(|all| clusters.set(&context, all)).map_err(QuerierError::Clusters)?;
+    files::read_all(config, &[])
+        .and_then(|all| clusters.set(&context, all))
+        .map_err(QuerierError::Clusters)?;
     clusters.looked_at().await;
     Ok(clusters.others())
 }

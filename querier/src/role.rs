@@ -103,7 +103,7 @@ impl QuerierRole {
         let clusters =
             Arc::new(ClusterSet::new(own, remote_reads, thanos, limits, config.engine.clone(), entries));
         let cluster_list = Arc::new(ClusterList::new(Arc::clone(&clusters), context.clone()));
-        cluster_list.set(&config.norn.global)?;
+        cluster_list.start(&config.norn.global)?;
         // A querier without a cluster has no state; the clusters that it asks note its reads.
         let usage = (config.norn.counts_usage && is_member)
             .then(|| Arc::new(UsageSender::new(Arc::clone(&session), metrics.clone())));
@@ -309,7 +309,8 @@ impl QuerierRole {
             Ok::<(), Infallible>(())
         });
         self.context.spawn("query log", Arc::clone(&self.log).run(self.context.shutdown()));
-        self.context.spawn("files with clusters", self.cluster_list().follow_files());
+        self.context
+            .spawn("files with clusters", self.cluster_list().follow_files(Arc::clone(&self.session)));
         self.context.spawn("own values of external labels", self.cluster_list().scan_own());
         if let Some(sender) = self.usage.clone() {
             self.context.spawn("usage", sender.run(self.context.shutdown()));

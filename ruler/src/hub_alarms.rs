@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
-use alerts::AlertNotice;
+use alerts::{Alarm, AlertNotice};
 use discovery::Config;
 use parking_lot::Mutex;
 use service::ServiceContext;
-use session::ClusterSession;
+use session::{AlarmCheck, ClusterSession};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -24,6 +25,7 @@ const QUEUE_CAPACITY: usize = 1000;
 pub struct HubAlarms {
     senders: Arc<AlertSenders>,
     external_labels: Mutex<BTreeMap<String, String>>,
+    configuration_check: Mutex<AlarmCheck>,
 }
 
 impl HubAlarms {
@@ -37,9 +39,11 @@ impl HubAlarms {
     ) -> Arc<Self> {
         let metrics = SendersMetrics::default();
         context.metrics().register(|registry| metrics.register(registry));
+        let configuration_check =
+            Mutex::new(session.alarm_check(Alarm::ConfigurationRejected, Duration::ZERO));
         let senders = AlertSenders::new(context.clone(), session, metrics, QUEUE_CAPACITY, access.dialer);
         context.spawn("alertmanagers", Arc::clone(&senders).run(access.clusters));
-        let alarms = Arc::new(Self { senders, external_labels: Mutex::default() });
+        let alarms = Arc::new(Self { senders, external_labels: Mutex::default(), configuration_check });
         let sending = Arc::clone(&alarms).send(notices, url.into());
         let shutdown = context.shutdown();
         context.spawn("hub's alarms", async move {
@@ -58,6 +62,11 @@ impl HubAlarms {
         }
         self.external_labels.lock().clone_from(&config.global.external_labels);
         self.senders.configure(&config.alerting);
+    }
+
+    /// Raises the alarm for configurations with this cause, or withdraws it. Nobody may scrape a hub, so a metric is not enough.
+    pub fn report_rejection(&self, cause: Option<String>) {
+        self.configuration_check.lock().report(cause);
     }
 
     /// Returns the Alertmanagers that discovery has found.

@@ -13,7 +13,10 @@ use serde_json::{Value, json};
 
 use crate::clusters::start_cluster;
 use crate::harness::relay::{LinkQuality, NetworkRelay};
-use crate::harness::{NornProcess, RemoteWriter, free_ports, now_ms, series, until};
+use crate::harness::{
+    BinaryRelease, NornProcess, RemoteWriter, WebhookInbox, free_ports, norn_command, now_ms, run_command,
+    series, until,
+};
 use crate::sources::{Site, ask, becomes, value};
 
 const PARTIAL: [(&str, &str); 1] = [("partial_response", "true")];
@@ -26,6 +29,8 @@ struct Hub {
     dir: PathBuf,
     name: String,
     arguments: Vec<String>,
+    /// The binary of an earlier release, if it runs one.
+    earlier: Option<PathBuf>,
 }
 
 impl Hub {
@@ -34,25 +39,38 @@ impl Hub {
     }
 
     /// `global` is its section `norn.global`. Other queriers ask at the port after `port`.
-    async fn start_at(dir: &Path, name: &str, port: u16, mut global: Value, flags: &[&str]) -> Self {
+    async fn start_at(dir: &Path, name: &str, port: u16, global: Value, flags: &[&str]) -> Self {
+        Self::start_with_file(None, dir, name, port, json!({"norn": {"global": global}}), flags).await
+    }
+
+    async fn start_with_file(
+        earlier: Option<&Path>,
+        dir: &Path,
+        name: &str,
+        port: u16,
+        mut file: Value,
+        flags: &[&str],
+    ) -> Self {
         let [http, address] = [port, port + 1].map(|port| format!("127.0.0.1:{port}"));
-        global["listen_address"] = json!(address);
-        fs::write(dir.join(format!("{name}.yml")), json!({"norn": {"global": global}}).to_string())
-            .expect("a file");
+        file["norn"]["global"]["listen_address"] = json!(address);
+        fs::write(dir.join(format!("{name}.yml")), file.to_string()).expect("a file");
         let mut arguments = vec![
             "querier".to_owned(),
             format!("--config.file={name}.yml"),
             format!("--web.listen-address={http}"),
         ];
         arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        let mut norn = NornProcess::start(dir, name, &http, &arguments);
+        let mut norn = NornProcess::start_release(choose_release(earlier), dir, name, &http, &arguments);
         norn.ready().await;
-        Self { norn, address, dir: dir.to_owned(), name: name.to_owned(), arguments }
+        let earlier = earlier.map(Path::to_owned);
+        Self { norn, address, dir: dir.to_owned(), name: name.to_owned(), arguments, earlier }
     }
 
     async fn restart(&mut self) {
         self.norn.kill();
-        self.norn = NornProcess::start(&self.dir, &self.name, &self.norn.address, &self.arguments);
+        let release = choose_release(self.earlier.as_deref());
+        self.norn =
+            NornProcess::start_release(release, &self.dir, &self.name, &self.norn.address, &self.arguments);
         self.norn.ready().await;
     }
 
@@ -89,6 +107,22 @@ impl Hub {
         let response = reqwest::Client::new().get(url).header("FromAlert", "true").send().await;
         response.expect("it answers").status().as_u16()
     }
+}
+
+fn choose_release(earlier: Option<&Path>) -> BinaryRelease<'_> {
+    earlier.map_or(BinaryRelease::Today, BinaryRelease::Earlier)
+}
+
+/// Returns the section `alerting` for one Alertmanager.
+fn alerting(address: &str) -> Value {
+    json!({"alertmanagers": [{"static_configs": [{"targets": [address]}]}]})
+}
+
+/// Waits for the alarm for configurations, and returns its description.
+async fn wait_for_rejection(inbox: &WebhookInbox) -> String {
+    let (_, alarm) = until("an alarm", async || inbox.alerts().pop().ok_or_else(String::new)).await;
+    assert_eq!(alarm["labels"]["alertname"], "NornConfigurationRejected", "{alarm}");
+    alarm["annotations"]["description"].to_string()
 }
 
 fn entry(name: &str, address: &str) -> Value {
@@ -245,12 +279,17 @@ async fn an_empty_file_is_rejected_and_equal_labels_are_reported() {
         fs::create_dir_all(dir.join("lists")).expect("a directory");
         fs::write(dir.join("lists").join(name), text).expect("a file");
     };
-    let hub = Hub::start(dir, "hub", json!({"cluster_files": ["lists/*.yml"]})).await;
+    let inbox = WebhookInbox::start().await;
+    let file =
+        json!({"alerting": alerting(&inbox.address), "norn": {"global": {"cluster_files": ["lists/*.yml"]}}});
+    let hub = Hub::start_with_file(None, dir, "hub", free_ports(2), file, &[]).await;
     write("eu.yml", &json!([entry("eu", &eu.address)]).to_string());
     becomes(&hub.norn, "sum(load)", "1").await;
     write("eu.yml", "");
     hub.wait_for_metric(r#"norn_files_rejected{kind="list of clusters"} 1"#).await;
     assert_eq!(value(&ask(&hub.norn, "sum(load)", &[]).await), Some("1"));
+    let description = wait_for_rejection(&inbox).await;
+    assert!(description.contains("eu.yml: is empty"), "{description}");
 
     write("eu.yml", &json!([entry("eu", &eu.address)]).to_string());
     write("twin.yml", &json!([entry("twin", &twin.address)]).to_string());
@@ -282,13 +321,112 @@ async fn a_source_of_thanos_that_a_hub_does_not_pass_on_is_named() {
     becomes(&complete.norn, "sum(load)", "3").await;
 }
 
-#[test]
-fn an_error_in_alerting_stops_a_hub() {
+#[tokio::test]
+async fn a_hub_starts_with_an_empty_file_and_no_answer_passes_for_complete() {
     let dir = tempfile::tempdir().expect("a directory");
-    let alerting = json!({"alertmanagers": [{"static_configs": [{"targets": ["http://127.0.0.1:9093/"]}]}]});
-    let file = json!({"alerting": alerting, "norn": {"global": {"clusters": []}}});
-    fs::write(dir.path().join("hub.yml"), file.to_string()).expect("a file");
-    let listen = format!("--web.listen-address=127.0.0.1:{}", free_ports(1));
-    let refusal = NornProcess::refuses(dir.path(), &["querier", "--config.file=hub.yml", &listen]);
-    assert!(refusal.text.contains("alerting"), "{}", refusal.text);
+    let dir = dir.path();
+    let (eu, us) = tokio::join!(start_leaf(dir, "eu", 1.0), start_leaf(dir, "us", 2.0));
+    let write = |name: &str, text: &str| fs::write(dir.join(name), text).expect("a file");
+    write("eu.list", "[]");
+    write("us.list", "");
+    let inbox = WebhookInbox::start().await;
+    let file =
+        json!({"alerting": alerting(&inbox.address), "norn": {"global": {"cluster_files": ["*.list"]}}});
+    let region =
+        Hub::start_with_file(None, dir, "region", free_ports(2), file, &["--web.enable-lifecycle"]).await;
+    let top = Hub::start(dir, "top", json!({"clusters": [entry("region", &region.address)]})).await;
+    assert!(region.norn.log_text().contains("a file of clusters is empty"));
+    write("eu.list", &json!([entry("eu", &eu.address)]).to_string());
+    for hub in [&region, &top] {
+        for query in ["sum(load)", "load{cluster='eu'}"] {
+            until("an answer with a warning", async || {
+                let response = ask(&hub.norn, query, &[]).await;
+                assert!(
+                    response["status"] != "success" || response["warnings"].to_string().contains("us.list"),
+                    "{response}"
+                );
+                if value(&response) == Some("1") { Ok(()) } else { Err(response.to_string()) }
+            })
+            .await;
+        }
+        assert_eq!(hub.ask_as_alert("sum(load)").await, 503);
+        hub.wait_for_error("this file is empty").await;
+    }
+    let description = wait_for_rejection(&inbox).await;
+    assert!(description.contains("us.list: is empty"), "{description}");
+    let (status, refusal) = region.norn.api().post("/-/reload", &[]).await.expect("it answers");
+    assert!(status == 500 && refusal.contains("us.list: is empty"), "{status}: {refusal}");
+    for arguments in [&["check", "config", "region.yml"][..], &["doctor", "--config.file=region.yml"]] {
+        let mut command = norn_command();
+        command.args(arguments).current_dir(dir);
+        assert!(run_command(command).await.is_err(), "{arguments:?}");
+    }
+
+    write("us.list", &json!([entry("us", &us.address)]).to_string());
+    becomes(&top.norn, "sum(load)", "3").await;
+    assert_eq!(region.norn.api().post("/-/reload", &[]).await.expect("it answers").0, 200);
+    region.wait_for_metric(r#"norn_alarm_causes{alarm="NornConfigurationRejected"} 0"#).await;
+}
+
+#[tokio::test]
+async fn a_hub_starts_with_an_error_in_alerting_and_lists_an_alarm() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let file = json!({"alerting": alerting("http://127.0.0.1:9/"), "norn": {"global": {"clusters": []}}});
+    let hub = Hub::start_with_file(None, dir, "hub", free_ports(2), file, &["--web.enable-lifecycle"]).await;
+    assert!(hub.norn.log_text().contains("the configuration is invalid"));
+    hub.wait_for_metric("prometheus_config_last_reload_successful 0").await;
+    until("the alarm", async || {
+        let alarms = hub.norn.api().json("/api/v1/rules").await?["data"]["alarms"].to_string();
+        if alarms.contains("NornConfigurationRejected") { Ok(()) } else { Err(alarms) }
+    })
+    .await;
+    let (status, refusal) = hub.norn.api().post("/-/reload", &[]).await.expect("it answers");
+    assert!(status == 500 && refusal.contains("alerting"), "{status}: {refusal}");
+
+    let text = fs::read_to_string(dir.join("hub.yml")).expect("a file");
+    let inbox = WebhookInbox::start().await;
+    fs::write(dir.join("hub.yml"), text.replace("http://127.0.0.1:9/", &inbox.address)).expect("a file");
+    assert_eq!(hub.norn.api().post("/-/reload", &[]).await.expect("it answers").0, 200);
+    hub.wait_for_metric(r#"norn_alarm_causes{alarm="NornConfigurationRejected"} 0"#).await;
+}
+
+#[tokio::test]
+async fn a_site_that_began_with_a_copy_of_a_disk_is_reported_in_any_tier() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let (mut original, _) = start_cluster(dir, "eu", "").await;
+    let sent = [series("load", &[], vec![(now_ms(), 1.0)])];
+    RemoteWriter::new(&original.address).write(&sent).await.expect("acknowledged");
+    original.stop().await;
+    let copied = std::process::Command::new("cp").args(["-a", "eu", "us"]).current_dir(dir).status();
+    assert!(copied.is_ok_and(|status| status.success()));
+    let (_eu, at_eu) = start_cluster(dir, "eu", "").await;
+    let port = free_ports(2);
+    let at_us = format!("127.0.0.1:{}", port + 1);
+    let text = fs::read_to_string(dir.join("eu/norn.yml")).expect("a file");
+    let text = text.replace(&at_eu, &at_us).replace("{cluster: eu}", "{cluster: us}");
+    fs::write(dir.join("us/norn.yml"), text).expect("a file");
+    let _us = NornProcess::standalone(&dir.join("us"), port, &["--config.file=norn.yml"]).await;
+
+    let west = Hub::start(dir, "west", json!({"clusters": [entry("eu", &at_eu)]})).await;
+    let east = Hub::start(dir, "east", json!({"clusters": [entry("us", &at_us)]})).await;
+    for (name, clusters) in [
+        ("hub", [entry("eu", &at_eu), entry("us", &at_us)]),
+        ("top", [entry("west", &west.address), entry("east", &east.address)]),
+    ] {
+        let hub = Hub::start(dir, name, json!({"clusters": clusters})).await;
+        hub.wait_for_error(r#"cluster "us": it has the id of "eu""#).await;
+        let response = ask(&hub.norn, "sum(load)", &PARTIAL).await;
+        assert_eq!(value(&response), Some("1"), "{response}");
+        assert!(response["warnings"].to_string().contains(r#"\"us\": it has the id of"#), "{response}");
+        assert_eq!(hub.ask_as_alert("sum(load)").await, 503);
+        let mut doctor = norn_command();
+        doctor.args(["doctor", &format!("--config.file={name}.yml")]).current_dir(dir);
+        let report = doctor.output().expect("it runs");
+        assert!(
+            !report.status.success() && String::from_utf8_lossy(&report.stdout).contains("it has the id of"),
+            "{report:?}"
+        );
+    }
 }

@@ -1,22 +1,31 @@
 //! The list of remote clusters: those of the configuration, and of the files that it names. Both may change at any time.
+//!
+//! An invalid file changes nothing, and raises an alarm. So does an empty one, which a failed generator leaves. At the start there is no
+//! earlier list to keep, so an empty file becomes an entry that never answers, until it has content.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use alerts::Alarm;
 use config::norn::{GlobalConfig, RemoteCluster, parse_clusters};
 use parking_lot::Mutex;
 use proto::tls::{Dialer, ServerFiles};
 use service::ServiceContext;
 use service::files::{FollowedFiles, FollowedValue, expand};
+use session::ClusterSession;
 use tokio::sync::Notify;
+use tracing::error;
 
 use super::ClusterSet;
 use crate::{ClusterConfigError, QuerierError};
 
 /// How often the files are checked for changes.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// How long a file may be invalid before an alarm is raised: a generator may write it in place.
+const ALARM_DELAY: Duration = Duration::from_secs(10);
 
 /// Keeps the remote clusters of a querier in step with its configuration.
 pub struct ClusterList {
@@ -24,8 +33,15 @@ pub struct ClusterList {
     context: ServiceContext,
     /// Applies the configuration again when its files change. Locked while the clusters are replaced, so that a changed file cannot
     /// bring back an older configuration.
-    files: Mutex<Option<FollowedValue<()>>>,
+    files: Mutex<Option<FollowedList>>,
     became_global: Notify,
+}
+
+/// The files of one configuration.
+struct FollowedList {
+    files: FollowedValue<()>,
+    /// Why their last change was not applied.
+    rejection: Arc<Mutex<Option<String>>>,
 }
 
 impl ClusterList {
@@ -38,7 +54,7 @@ impl ClusterList {
     /// # Errors
     /// A message that names the invalid entry or file.
     pub fn check(config: &GlobalConfig) -> Result<(), QuerierError> {
-        let clusters = read_all(config).map_err(QuerierError::Clusters)?;
+        let clusters = read_all(config, &[]).map_err(QuerierError::Clusters)?;
         let clusters = clusters.iter().map(|cluster| ("clusters", &cluster.name, &cluster.tls));
         let stores = config.thanos.iter().map(|source| ("thanos", &source.name, &source.tls));
         for (key, name, tls) in clusters.chain(stores) {
@@ -56,20 +72,46 @@ impl ClusterList {
         Ok(())
     }
 
+    /// Applies the configuration of the start, as [`Self::set`] does, but accepts empty files as unknown lists.
+    pub(crate) fn start(&self, config: &GlobalConfig) -> Result<(), QuerierError> {
+        let files = list_files(config).map_err(QuerierError::Clusters)?;
+        self.follow(config, files.iter().map(|file| file.display().to_string()).collect())?;
+        for file in self.clusters.unknown_lists() {
+            error!(
+                file,
+                "a file of clusters is empty, so answers have a warning: list them, or write [] for none"
+            );
+        }
+        Ok(())
+    }
+
     /// Applies `clusters` and `cluster_files`. Clusters that stay are not disturbed.
     ///
     /// # Errors
     /// A message that names the invalid entry or file. Then nothing changes.
     pub fn set(&self, config: &GlobalConfig) -> Result<(), QuerierError> {
+        self.follow(config, Vec::new())
+    }
+
+    /// Applies a configuration now, and whenever its files change. The files in `unread` may be empty until they have had content.
+    fn follow(&self, config: &GlobalConfig, unread: Vec<String>) -> Result<(), QuerierError> {
         let clusters = Arc::clone(&self.clusters);
         let context = self.context.clone();
         let applied = config.clone();
+        let unread = Mutex::new(unread);
+        let rejection = Arc::<Mutex<Option<String>>>::default();
+        let noted = Arc::clone(&rejection);
         let apply = move |files: &mut FollowedFiles| {
             watch_files(&applied, files);
-            clusters.set(&context, read_all(&applied)?)
+            let mut unread = unread.lock();
+            let outcome = read_all(&applied, &unread).and_then(|all| clusters.set(&context, all));
+            *unread = clusters.unknown_lists();
+            *noted.lock() = outcome.as_ref().err().map(ToString::to_string);
+            outcome
         };
-        let mut files = self.files.lock();
-        *files = Some(FollowedValue::new("list of clusters", apply).map_err(QuerierError::Clusters)?);
+        let mut list = self.files.lock();
+        let files = FollowedValue::new("list of clusters", apply).map_err(QuerierError::Clusters)?;
+        *list = Some(FollowedList { files, rejection });
         if config.listen_address.is_some() || !config.clusters.is_empty() || !config.cluster_files.is_empty()
         {
             self.became_global.notify_one();
@@ -92,29 +134,53 @@ impl ClusterList {
         shutdown.run_until_cancelled(Box::pin(scan)).await.unwrap_or(Ok(()))
     }
 
-    /// Reloads changed files until shutdown. An invalid file changes nothing, and counts in `norn_files_rejected`.
-    pub(crate) async fn follow_files(self: Arc<Self>) -> Result<(), Infallible> {
+    /// Reloads changed files until shutdown, and raises an alarm in `session` while one is not in force.
+    pub(crate) async fn follow_files(
+        self: Arc<Self>,
+        session: Arc<ClusterSession>,
+    ) -> Result<(), Infallible> {
+        let mut alarm = session.alarm_check(Alarm::ConfigurationRejected, ALARM_DELAY);
         let shutdown = self.context.shutdown();
         while shutdown.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
-            if let Some(files) = &*self.files.lock() {
-                files.look();
-            }
+            let rejection = self.files.lock().as_ref().and_then(|list| {
+                list.files.look();
+                list.rejection.lock().clone()
+            });
+            let empty = self.clusters.unknown_lists().into_iter().next();
+            alarm.report(
+                rejection.or(empty.map(|file| ClusterConfigError::EmptyFile(file.into()).to_string())),
+            );
         }
         Ok(())
     }
 }
 
-/// Returns the clusters of the configuration and of its files.
+/// Returns the clusters of the configuration and of its files. An empty file that is among `unread` gives an entry without addresses.
 ///
 /// # Errors
 /// The first error, with the name of its file.
-pub(super) fn read_all(config: &GlobalConfig) -> Result<Vec<RemoteCluster>, ClusterConfigError> {
+pub(super) fn read_all(
+    config: &GlobalConfig,
+    unread: &[String],
+) -> Result<Vec<RemoteCluster>, ClusterConfigError> {
     let mut clusters = config.clusters.clone();
     for file in list_files(config)? {
         let text = config::read_text(&file)
             .map_err(|error| ClusterConfigError::UnreadableFile(file.clone(), error))?;
         if text.trim().is_empty() {
-            return Err(ClusterConfigError::EmptyFile(file));
+            let name = file.display().to_string();
+            if !unread.contains(&name) {
+                return Err(ClusterConfigError::EmptyFile(file));
+            }
+            clusters.push(RemoteCluster {
+                name,
+                addresses: Vec::new(),
+                tls: None,
+                external_labels: BTreeMap::new(),
+                since_ms: None,
+                mirror_of: None,
+            });
+            continue;
         }
         let base_dir = file.parent().unwrap_or(Path::new("."));
         let entries = parse_clusters(&text, base_dir)

@@ -17,7 +17,7 @@ pub(crate) struct EntryProblem {
     /// The name of the entry, or of the cluster behind it that is affected.
     pub(crate) subject: String,
     pub(crate) reason: String,
-    /// Whether a hub below tells an Alertmanager of it.
+    /// Whether another alarm tells of it: that of a hub below, or that for configurations.
     pub(crate) is_reported: bool,
 }
 
@@ -45,7 +45,12 @@ impl ClusterSet {
             let same_labels =
                 alike.iter().filter(|group| group.contains(&name)).map(|group| describe_alike(group));
             let reasons = remote.problem().into_iter().chain(same_labels);
-            let mut problems: Vec<_> = reasons.map(|reason| EntryProblem::new(name, reason)).collect();
+            let mut problems: Vec<_> = reasons
+                .map(|reason| EntryProblem {
+                    is_reported: remote.is_unknown_list(),
+                    ..EntryProblem::new(name, reason)
+                })
+                .collect();
             problems.extend(remote.problems_behind().map(|(known, reason)| EntryProblem {
                 subject: known.title().to_owned(),
                 reason,

@@ -114,6 +114,12 @@ impl RemoteQuerier {
         clusters: Vec<KnownCluster>,
         options: Arc<SourceOptions>,
     ) -> Self {
+        // Whether any cluster is missing is unknown, so only a caller that cannot pass on a warning fails.
+        let options = if entry.is_unknown_list() && options.completeness == Completeness::Strict {
+            Arc::new(SourceOptions { completeness: Completeness::Partial, ..SourceOptions::clone(&options) })
+        } else {
+            options
+        };
         let received = AtomicU64::default();
         let failed = OnceLock::new();
         Self {
@@ -171,6 +177,11 @@ impl RemoteQuerier {
     /// Returns the entry's name in the configuration.
     pub(crate) fn name(&self) -> &str {
         &self.entry.config.name
+    }
+
+    /// Returns whether the entry stands for an empty file.
+    pub(crate) fn is_unknown_list(&self) -> bool {
+        self.entry.is_unknown_list()
     }
 
     /// Returns why the entry does not answer, or its own cluster cannot be read in full; `None` if all is well.

@@ -56,6 +56,9 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// A round trip that takes longer is not measured, so that silence is noticed in time.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 
+/// The reason of an entry that stands for an empty file.
+const UNKNOWN_LIST: &str = "this file is empty, so its clusters are unknown: list them, or write [] for none";
+
 /// Whether an entry answers.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum EntryHealth {
@@ -162,7 +165,7 @@ struct EntryFollower {
 }
 
 impl FollowedEntry {
-    /// Begins to follow an entry.
+    /// Begins to follow an entry. One without addresses stands for [a list that is unknown](Self::is_unknown_list), and stays away.
     ///
     /// # Errors
     /// A message that names the entry and the certificate that is invalid.
@@ -183,6 +186,10 @@ impl FollowedEntry {
         let configured_labels = Arc::new(config.external_labels.clone());
         let (sender, status) =
             watch::channel(WatchedStatus { configured_labels, ..WatchedStatus::default() });
+        if config.addresses.is_empty() {
+            sender.send_modify(|status| status.health = EntryHealth::Away { reason: UNKNOWN_LIST.into() });
+            return Ok(Arc::new(Self { config, connections, status, _followed: over.drop_guard() }));
+        }
         let follower = EntryFollower {
             config: config.clone(),
             connections: Arc::clone(&connections),
@@ -197,6 +204,11 @@ impl FollowedEntry {
             Ok::<(), Infallible>(())
         });
         Ok(Arc::new(Self { config, connections, status, _followed: over.drop_guard() }))
+    }
+
+    /// Returns whether the entry stands for whatever a file would list, which has been empty since the start. It has the file's name.
+    pub(crate) fn is_unknown_list(&self) -> bool {
+        self.config.addresses.is_empty()
     }
 
     pub(crate) fn status(&self) -> watch::Receiver<WatchedStatus> {

@@ -25,11 +25,12 @@ pub enum Alarm {
     RedundancyLost,
     RemoteWriteBehind,
     ShardWithoutLeader,
+    ConfigurationRejected,
 }
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::ControlGroupUnavailable,
         Self::RulesNotEvaluated,
         Self::RulesFailing,
@@ -44,6 +45,7 @@ impl Alarm {
         Self::RedundancyLost,
         Self::RemoteWriteBehind,
         Self::ShardWithoutLeader,
+        Self::ConfigurationRejected,
     ];
     /// How long a process must be without the control group before it raises [`Alarm::ControlGroupUnavailable`].
     pub const OUTAGE_ALARM_DELAY_MS: i64 = 120_000;
@@ -65,6 +67,7 @@ impl Alarm {
             Self::RedundancyLost => "NornRedundancyLost",
             Self::RemoteWriteBehind => "NornRemoteWriteBehind",
             Self::ShardWithoutLeader => "NornShardWithoutLeader",
+            Self::ConfigurationRejected => "NornConfigurationRejected",
         }
     }
 
@@ -72,6 +75,7 @@ impl Alarm {
         match self {
             Self::SamplesDropped
             | Self::ClusterUnreachable
+            | Self::ConfigurationRejected
             | Self::RemoteWriteBehind
             | Self::BucketHeartbeatFailing
             | Self::DeletionsFailing => "warning",
@@ -107,6 +111,9 @@ impl Alarm {
                 "An ingester is down or stuck, and the cluster would not survive the loss of another."
             }
             Self::ShardWithoutLeader => "Writes and queries have stopped, because a shard has no leader.",
+            Self::ConfigurationRejected => {
+                "A list of clusters or a hub's configuration is invalid, and is not in force."
+            }
         }
     }
 

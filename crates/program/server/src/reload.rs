@@ -151,7 +151,7 @@ pub(crate) fn prepare(
     if let Some(error) = &reloader.error {
         error!(
             error,
-            "the configuration is invalid in a part that this role does not use; starting without it"
+            "the configuration is invalid in a part that this role can run without; starting without it"
         );
         reloader.metrics.successful.set(0);
         reloader.report.refused();
@@ -186,6 +186,11 @@ impl ConfigReloader {
         shutdown: CancellationToken,
     ) -> Result<(), Infallible> {
         loop {
+            if let Some(alarms) = &self.roles.hub_alarms {
+                // The error may quote the file, whose secrets must not reach an Alertmanager.
+                let cause = "the configuration file is invalid: the log and norn check config say why";
+                alarms.report_rejection(self.error.as_ref().map(|_| cause.to_owned()));
+            }
             let next_look = async {
                 match self.interval {
                     Some(interval) => tokio::time::sleep(interval).await,

@@ -33,9 +33,11 @@ pub fn read_for(role: Option<MemberRole>, file: &Path) -> Result<(Config, Option
     read_using(file, |_, users| role.is_some_and(|role| users.contains(&role)))
 }
 
-/// Reads as [`read_for`] does for a querier without a cluster, which sends its own alarms.
+/// Reads as [`read_for`] does for a querier without a cluster, which sends its own alarms. It keeps `alerting` if that is valid,
+/// and still answers queries if not.
 pub(super) fn read_for_hub(file: &Path) -> Result<(Config, Option<String>), FatalError> {
     read_using(file, |key, users| key == "alerting" || users.contains(&Querier))
+        .or_else(|_| read_for(Some(Querier), file))
 }
 
 fn read_using(
