@@ -30,7 +30,6 @@
 //! its successor uploads the same block under the same name and publishes it; a compactor uploads only under names
 //! reserved by its claim, which become orphans if the job ends without them.
 
-mod agreement;
 mod assess;
 mod config;
 mod erase;
@@ -42,6 +41,7 @@ mod repair;
 mod retention;
 mod role;
 mod scrub;
+mod settings;
 
 #[cfg(test)]
 mod tests;

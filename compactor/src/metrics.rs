@@ -11,7 +11,7 @@ service::metrics! {
     pub(crate) struct CompactorMetrics in "norn_compactor" {
         /// 1 while this compactor is the one that works
         pub(crate) lease_held: Gauge = "lease_held",
-        /// Settings of the retention that wait until the compactors agree
+        /// Settings of this compactor's retention that are not in force
         pub(crate) settings_waiting: Gauge = "retention_settings_waiting",
         /// Rounds begun under the lease
         pub(crate) rounds: Counter = "rounds",

@@ -12,13 +12,13 @@ use cluster::{
 use futures::{FutureExt, StreamExt, stream};
 use model::time::format_duration_ms;
 use model::{BlockId, BlockMeta, TimestampMs};
-use session::{AlarmCheck, ClusterSession, SessionError};
+use session::{AlarmCheck, ClusterSession, SessionError, SharedSettings};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use crate::agreement::AllowedRetention;
 use crate::metrics::CompactorMetrics;
 use crate::plan::{COMMAND_BLOCKS_MAX, ConfiguredRetention};
+use crate::settings::{find_selector_rules, list_unapplied};
 use crate::{CompactorConfig, CompactorError, plan};
 
 /// Lease for tombstoning and purging blocks.
@@ -27,6 +27,29 @@ const LEASE: &str = "compactor/retention";
 const DELETES_MAX: usize = 8;
 /// For how many rounds deletions must fail before the alarm. One may have to wait for a manifest.
 const ROUNDS_BEFORE_ALARM: u32 = 5;
+/// The pause before a lease is given back again.
+const RELEASE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Which of this compactor's settings more than half of the compactors have loaded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Majorities {
+    has_retention: bool,
+    has_selector_rules: bool,
+}
+
+impl Majorities {
+    fn new(settings: &SharedSettings) -> Self {
+        Self {
+            has_retention: settings.is_agreed(SharedSettings::RETENTION),
+            has_selector_rules: settings.is_agreed(SharedSettings::SELECTOR_RULES),
+        }
+    }
+}
+
+/// Returns whether the majority has another retention, which only one of them can put in force.
+fn is_outvoted(settings: &SharedSettings) -> bool {
+    settings.is_outvoted(SharedSettings::RETENTION) || settings.is_outvoted(SharedSettings::SELECTOR_RULES)
+}
 
 /// Returns the limits for the log, such as `raw 15d, 5m 90d, 1h unlimited`.
 fn describe(rules: &RetentionRules) -> String {
@@ -56,6 +79,7 @@ impl RetentionWorker {
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), CompactorError> {
         tokio::select! {
             () = self.run_rounds() => {}
+            () = self.report_unapplied() => {}
             // A round may be dropped at any point: committed steps stay, the others are planned again.
             () = shutdown.cancelled() => {}
         }
@@ -65,20 +89,42 @@ impl RetentionWorker {
 
     async fn run_rounds(&self) {
         self.session.wait_joined().await;
-        // The first heartbeat tells whether the compactors agree.
-        self.session.shared_settings().wait_until(|_| true).await;
+        let settings = self.session.shared_settings();
         loop {
+            settings.wait_until(|settings| !is_outvoted(settings)).await;
             let held = self.session.hold_lease(LEASE).await;
             self.metrics.lease_held.set(1);
             info!(lease = LEASE, "retention active");
             tokio::select! {
                 () = self.work(&held.fence) => {}
                 _ = self.session.lease_lost(&held) => {}
+                () = settings.wait_until(is_outvoted) => {}
             }
             self.metrics.lease_held.set(0);
             self.metrics.dropped_share.set(0.0);
-            self.metrics.settings_waiting.set(0);
             info!(lease = LEASE, "retention on standby");
+            while is_outvoted(settings) && self.session.state().check(&held.fence).is_ok() {
+                if let Err(error) = self.session.release_lease(&held.fence).await {
+                    warn!(%error, "cannot leave retention to the compactors of the majority; retrying");
+                    tokio::time::sleep(RELEASE_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Keeps the list of this compactor's settings that are not in force up to date, also on standby.
+    async fn report_unapplied(&self) {
+        let settings = self.session.shared_settings();
+        let mut states = self.session.watch();
+        let mut reported = Vec::new();
+        loop {
+            let unapplied = list_unapplied(&self.config, &states.borrow_and_update());
+            if unapplied != reported {
+                self.metrics.settings_waiting.set(unapplied.len() as i64);
+                settings.note_unapplied(unapplied.clone());
+                reported = unapplied;
+            }
+            states.changed().await.expect("the sender lives as long as the session");
         }
     }
 
@@ -96,15 +142,8 @@ impl RetentionWorker {
         let settings = self.session.shared_settings();
         loop {
             let seen = self.session.state();
-            let allowed = AllowedRetention::new(&self.config, &seen, settings);
-            self.metrics.settings_waiting.set(allowed.waiting.len() as i64);
-            for &setting in &allowed.waiting {
-                warn!(
-                    setting,
-                    "setting not applied until all running compactors, and more than half of all, have it; one that is gone counts for an hour"
-                );
-            }
-            match self.round(&seen, &allowed, fence, TimestampMs::now(), &mut alarm).await {
+            let majorities = Majorities::new(settings);
+            match self.round(&seen, majorities, fence, TimestampMs::now(), &mut alarm).await {
                 Ok(()) => {
                     self.metrics.last_success.set(TimestampMs::now().whole_seconds());
                 }
@@ -121,7 +160,7 @@ impl RetentionWorker {
             });
             tokio::select! {
                 _ = tokio::time::timeout(self.config.interval, changed) => {}
-                () = settings.wait_until(|settings| allowed.waiting.iter().any(|name| settings.is_agreed(name))) => {}
+                () = settings.wait_until(|settings| Majorities::new(settings) != majorities) => {}
             }
         }
     }
@@ -129,20 +168,28 @@ impl RetentionWorker {
     async fn round(
         &self,
         state: &ControlState,
-        allowed: &AllowedRetention<'_>,
+        majorities: Majorities,
         fence: &LeaseFence,
         now_ms: TimestampMs,
         alarm: &mut AlarmCheck,
     ) -> Result<(), CompactorError> {
         self.metrics.rounds.inc();
         self.note(state);
-        if let Some(command) = plan::selector_rules_change(state, allowed.selector_rules, now_ms, fence) {
+        let rules = if majorities.has_selector_rules {
+            self.config.selector_rules.as_slice()
+        } else {
+            find_selector_rules(state)
+        };
+        if let Some(command) = plan::selector_rules_change(state, rules, now_ms, fence) {
             self.commit("setting retention rules", &command).await?;
             self.report(&command, state);
             // Blocks may have come back, so the rest is planned in the next round, which starts at once.
             return Ok(());
         }
-        self.retain(state, &allowed.retention, now_ms, fence).await?;
+        // A new cluster takes the retention of its first compactor. An empty configuration leaves the one in force as it is.
+        let may_set = majorities.has_retention || state.retention.is_none();
+        let retention = if may_set { self.config.retention } else { ConfiguredRetention::default() };
+        self.retain(state, &retention, now_ms, fence).await?;
         let failure = self.collect(&state.catalogue, now_ms, fence).await?;
         alarm.report(failure.map(|error| service::chain(&error)));
         Ok(())

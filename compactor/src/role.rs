@@ -35,7 +35,7 @@ impl Compactor {
         session: Arc<ClusterSession>,
     ) -> Result<Self, CompactorError> {
         config.check()?;
-        crate::agreement::report(&config, session.shared_settings());
+        crate::settings::report(&config, session.shared_settings());
         let metrics = CompactorMetrics::default();
         let merge_metrics = MergeMetrics::default();
         let scrub_metrics = ScrubMetrics::default();

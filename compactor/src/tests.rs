@@ -252,31 +252,49 @@ async fn one_compactor_works_and_another_takes_over() {
 }
 
 #[tokio::test]
-async fn a_shorter_retention_waits_until_the_compactors_agree() {
+async fn a_shorter_retention_waits_for_a_majority_and_keeps_its_undo_window() {
     let bench = RetentionBench::new();
     bench.control.raise_level();
-    bench.publish(1, 3 * HOUR);
+    let old = bench.publish(1, 3 * HOUR);
     bench.publish(2, Duration::ZERO);
     let selector_rules = vec![SelectorRule { matchers: Vec::new(), keep_ms: Some(60_000) }];
     let shorter = CompactorConfig { selector_rules, ..bench.config(Some(HOUR)) };
     let first = bench.start("c-0", bench.config(Some(4 * HOUR))).await;
     let in_force = bench.control.wait(|state| state.retention.is_some()).await.retention;
     let second = bench.start("c-1", shorter.clone()).await;
-    stop(first).await;
-    until_metric(&second, "norn_compactor_retention_settings_waiting 2\n").await;
-    let first = bench.start("c-0", bench.config(Some(4 * HOUR))).await;
-    bench.control.wait(|state| state.live(MemberRole::Compactor).count() == 2).await;
+    until_metric(&second, "norn_compactor_retention_settings_waiting 4\n").await;
     // Retention goes on meanwhile, as it was.
     bench.publish(3, 5 * HOUR);
     let state = bench.control.wait(|state| blocks(state).contains(&(3, false))).await;
     assert_eq!(blocks(&state), [(1, true), (2, true), (3, false)]);
     assert!(state.retention == in_force && state.catalogue.selector_retention().is_none());
-    stop(first).await;
-    let first = bench.start("c-0", shorter).await;
+    // The first one holds the lease, and must give it to one of the majority.
+    let third = bench.start("c-2", shorter).await;
     let state = bench.control.wait(|state| blocks(state).contains(&(1, false))).await;
     assert!(state.catalogue.selector_retention().is_some());
+    assert!(state.catalogue.get(old.id).is_some_and(|entry| entry.is_retired));
+    until_metric(&first, "norn_compactor_retention_settings_waiting 4\n").await;
+    until_metric(&second, "norn_compactor_retention_settings_waiting 0\n").await;
+    for context in [first, second, third] {
+        stop(context).await;
+    }
+}
+
+#[tokio::test]
+async fn a_stale_compactor_with_the_lease_lifts_no_limit() {
+    let bench = RetentionBench::new();
+    bench.control.raise_level();
+    bench.publish(1, Duration::ZERO);
+    let first = bench.start("c-0", bench.config(Some(HOUR))).await;
+    let in_force = bench.control.wait(|state| state.retention.is_some()).await.retention;
+    // This one counts, but has not said what it has loaded.
+    bench.control.add_member(MemberRole::Compactor, "starting", "");
+    let stale = bench.start("c-1", bench.config(None)).await;
     stop(first).await;
-    stop(second).await;
+    bench.publish(2, 3 * HOUR);
+    let state = bench.control.wait(|state| blocks(state).contains(&(2, false))).await;
+    assert_eq!(state.retention, in_force);
+    stop(stale).await;
 }
 
 #[tokio::test]

@@ -30,7 +30,7 @@ use consensus::RaftGroup;
 use control::{AlertFeed, ControlFeed, ControlPlane};
 use object_store::ObjectStore;
 use service::ServiceContext;
-use session::{ClusterSession, MedianSetting};
+use session::{ClusterSession, NumberSetting};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -141,9 +141,9 @@ impl ClusterBucket {
 
     /// Returns how often logs are shipped; `None` for never. It is this ingester's own interval until that of the cluster is known.
     pub(crate) fn shipping_interval(&self) -> Option<Duration> {
-        match self.session.shared_settings().median(MedianSetting::ShippingIntervalMs) {
+        match self.session.shared_settings().number(NumberSetting::ShippingIntervalMs) {
             None => self.config.shipping_interval,
-            Some(MedianSetting::NEVER) => None,
+            Some(NumberSetting::NEVER) => None,
             Some(interval_ms) => Some(Duration::from_millis(interval_ms)),
         }
     }
@@ -153,7 +153,7 @@ impl ClusterBucket {
         if self.config.shipping_interval.is_none() {
             let settings = self.session.shared_settings();
             settings
-                .wait_until(|settings| settings.median(MedianSetting::ShippingIntervalMs).is_some())
+                .wait_until(|settings| settings.number(NumberSetting::ShippingIntervalMs).is_some())
                 .await;
         }
         self.shipping_interval()

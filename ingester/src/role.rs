@@ -123,6 +123,7 @@ impl IngesterRole {
             lease: config.lease,
             raise_level_after: config.raise_level_after(),
             objects: config.objects.clone(),
+            shared_settings: Arc::clone(session.shared_settings()),
         };
         let control = ControlPlane::start(control, &host, addresses.clone()).await?;
         crate::settings::report_shared(&config, &session);
@@ -212,7 +213,7 @@ impl IngesterRole {
         RelayService::new(self.session.connector(), is_peer, self.context.shutdown())
     }
 
-    /// Reloads the series limits; they apply once the ingesters agree on them.
+    /// Reloads the series limits; they apply once a majority has loaded them.
     pub fn set_limits(&self, limits: SeriesLimits) {
         self.session.shared_settings().report_limits(&limits);
         self.limits.store(Arc::new(limits));
@@ -233,7 +234,7 @@ impl IngesterRole {
         self.pushes.set_relabel_rules(rules);
     }
 
-    /// Asks for settings of the cluster; they apply once the ingesters agree on them. A read-only cluster shows another
+    /// Asks for settings of the cluster; they apply once a majority has loaded them. A read-only cluster shows another
     /// one, and keeps that one's settings.
     pub fn want_settings(&self, wanted: SettingsRequest) {
         if !self.config.bucket.is_read_only {
@@ -422,6 +423,8 @@ impl IngesterRole {
         }
         let settings = crate::settings::report(self.session.clone(), self.wanted.subscribe(), shutdown());
         self.context.spawn("settings of the cluster", settings);
+        let limits = crate::settings::propose_limits(self.session.clone(), self.limits.clone(), shutdown());
+        self.context.spawn("limits of the cluster", limits);
     }
 
     /// Returns once the cluster says that this node left it for good; its disk is then a fresh one at the next start.

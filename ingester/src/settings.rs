@@ -1,16 +1,17 @@
-//! Reports the changeable settings of this ingester's file to the control group, which changes them once the ingesters agree.
+//! Reports the changeable settings of this ingester's file to the control group, which changes them once they have a majority.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use cluster::growth::GrowthRule;
-use cluster::{ClusterLevel, ClusterSettings, ControlCommand, WantedSettings};
+use cluster::{ClusterLevel, ClusterSettings, ControlCommand, SeriesLimits, WantedSettings};
 use model::TimestampMs;
-use session::{ClusterSession, MedianSetting};
+use session::{ClusterSession, NumberSetting};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
+use tracing::{debug, info};
 
 use crate::IngesterConfig;
 
@@ -59,14 +60,14 @@ pub(crate) fn report_shared(config: &IngesterConfig, session: &ClusterSession) {
     let millis = |duration: Duration| duration.as_millis() as u64;
     let split_series = config.norn.cluster.split_series.unwrap_or(cluster::split::SERIES_MAX);
     for (setting, value) in [
-        (MedianSetting::ReplaceAfterMs, millis(config.replace_after())),
-        (MedianSetting::RaiseLevelAfterMs, millis(config.raise_level_after())),
-        (MedianSetting::SplitSeries, if split_series == 0 { MedianSetting::NEVER } else { split_series }),
-        (MedianSetting::Shards, u64::from(config.norn.cluster.shards.unwrap_or(0))),
-        (MedianSetting::SeriesLabelsBytes, config.series_labels_bytes_max as u64),
+        (NumberSetting::ReplaceAfterMs, millis(config.replace_after())),
+        (NumberSetting::RaiseLevelAfterMs, millis(config.raise_level_after())),
+        (NumberSetting::SplitSeries, if split_series == 0 { NumberSetting::NEVER } else { split_series }),
+        (NumberSetting::Shards, u64::from(config.norn.cluster.shards.unwrap_or(0))),
+        (NumberSetting::SeriesLabelsBytes, config.series_labels_bytes_max as u64),
         (
-            MedianSetting::ShippingIntervalMs,
-            config.bucket.shipping_interval.map_or(MedianSetting::NEVER, millis),
+            NumberSetting::ShippingIntervalMs,
+            config.bucket.shipping_interval.map_or(NumberSetting::NEVER, millis),
         ),
     ] {
         settings.report_number(setting, value);
@@ -77,15 +78,51 @@ pub(crate) fn report_shared(config: &IngesterConfig, session: &ClusterSession) {
 pub(crate) fn find_growth_rule(session: &ClusterSession) -> Option<GrowthRule> {
     let settings = session.shared_settings();
     Some(GrowthRule {
-        series_max: settings.median(MedianSetting::SplitSeries)?,
-        shards_min: settings.median(MedianSetting::Shards)? as usize,
+        series_max: settings.number(NumberSetting::SplitSeries)?,
+        shards_min: settings.number(NumberSetting::Shards).unwrap_or(0) as usize,
     })
 }
 
 /// Returns how large the labels of a new series may be: this ingester's own limit, until that of the cluster is known.
 pub(crate) fn find_labels_limit(session: &ClusterSession, own_bytes_max: usize) -> usize {
-    let median = session.shared_settings().median(MedianSetting::SeriesLabelsBytes);
-    median.map_or(own_bytes_max, |bytes| bytes as usize)
+    let in_force = session.shared_settings().number(NumberSetting::SeriesLabelsBytes);
+    in_force.map_or(own_bytes_max, |bytes| bytes as usize)
+}
+
+/// Proposes this ingester's series limits whenever they have a majority and are not in force, until shutdown. The control leader
+/// cannot do that, since it may have other limits and knows only the digest of these.
+pub(crate) async fn propose_limits(
+    session: Arc<ClusterSession>,
+    limits: Arc<ArcSwap<SeriesLimits>>,
+    shutdown: CancellationToken,
+) -> Result<(), crate::IngesterError> {
+    let differs = || {
+        let state = session.state();
+        // A new cluster takes the limits of its first leader.
+        let is_new = state.shard_map.shards.is_empty();
+        !is_new && state.level >= ClusterLevel::SERIES_LIMITS && limits.load_full() != state.series_limits
+    };
+    let follow = async {
+        session.wait_joined().await;
+        loop {
+            session
+                .shared_settings()
+                .wait_until(|settings| settings.is_agreed(SeriesLimits::KEY) && differs())
+                .await;
+            let own = limits.load_full();
+            let command = ControlCommand::SetSeriesLimits { limits: (*own).clone() };
+            match session.propose(&command).await {
+                Ok(_) => {
+                    info!(label = own.label, series = own.series, total = own.total, "series limits set")
+                }
+                // A leader before 0.8.0 always refuses, and sets the limits itself.
+                Err(error) => debug!(%error, "cannot set the series limits; retrying"),
+            }
+            tokio::time::sleep(REPORT_PAUSE).await;
+        }
+    };
+    shutdown.run_until_cancelled(follow).await;
+    Ok(())
 }
 
 /// Reports until shutdown. `wanted` is `None` while this node asks for nothing.

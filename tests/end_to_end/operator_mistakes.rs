@@ -7,7 +7,7 @@ use serde_json::json;
 use tests::kube_api::KubeApi;
 
 use crate::doctor::write_kubeconfig;
-use crate::harness::{LocalCluster, NO_SCRAPES, NornProcess, norn_command, until};
+use crate::harness::{ApiClient, LocalCluster, NO_SCRAPES, NornProcess, norn_command, until};
 use crate::long_views::norn;
 use crate::recovery::not_ready;
 
@@ -33,6 +33,12 @@ async fn until_doctor_says(dir: &Path, flags: &[&str], words: &str) -> bool {
     .await
 }
 
+/// Waits until a member counts so many settings that wait for a majority.
+async fn until_not_applied(cluster: &LocalCluster, name: &str, count: usize) {
+    let line = format!("norn_config_settings_not_applied{{reason=\"agreement\"}} {count}");
+    crate::settings::until_metric(&ApiClient::new(&cluster.node(name).http), &line).await;
+}
+
 /// Starts an ingester with its own file alone.
 fn start_by_hand(cluster: &LocalCluster, dir: &Path, name: &str) -> NornProcess {
     let arguments =
@@ -41,7 +47,7 @@ fn start_by_hand(cluster: &LocalCluster, dir: &Path, name: &str) -> NornProcess 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn series_limits_change_only_when_the_ingesters_agree() {
+async fn series_limits_change_when_a_majority_has_them_whatever_the_leader_has() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     let cluster = start(dir).await;
@@ -51,11 +57,13 @@ async fn series_limits_change_only_when_the_ingesters_agree() {
     cluster.signal(&leader, "HUP");
     until_doctor_says(dir, &[], &format!("norn.limits of {leader} differs")).await;
     assert_eq!(limit().await, Ok(100));
-    for name in INGESTERS {
+    set_limit(dir, 8);
+    for name in INGESTERS.into_iter().filter(|name| *name != leader) {
         cluster.signal(name, "HUP");
     }
-    until("the new limit", async || if limit().await? == 7 { Ok(()) } else { Err("the old one".to_owned()) })
+    until("the new limit", async || if limit().await? == 8 { Ok(()) } else { Err("the old one".to_owned()) })
         .await;
+    until_not_applied(&cluster, &leader, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,7 +72,7 @@ async fn ingesters_that_start_without_limits_lift_them() {
     let dir = dir.path();
     let mut cluster = start(dir).await;
     let mut restarted = Vec::new();
-    for name in INGESTERS {
+    for name in &INGESTERS[..2] {
         assert_eq!(until("the state", async || cluster.control_state().await).await.series_limits.total, 100);
         cluster.kill(name).await;
         let mut process = start_by_hand(&cluster, dir, name);
@@ -79,19 +87,20 @@ async fn ingesters_that_start_without_limits_lift_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_number_of_shards_is_the_median_of_the_ingesters_whoever_leads() {
+async fn the_number_of_shards_is_that_of_the_majority_whoever_leads() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     let mut cluster = start(dir).await;
     let first = until("the state", async || cluster.control_state().await).await.shard_map.shards.len();
-    for (name, shards) in [("ingester-0", 64), ("ingester-1", first + 1)] {
+    for (name, shards) in [("ingester-0", 64), ("ingester-1", first + 1), ("ingester-2", first + 1)] {
         let file = cluster.configuration(name);
         let text = fs::read_to_string(&file).expect("its configuration");
         fs::write(file, text.replace(&format!("shards: {first}"), &format!("shards: {shards}")))
             .expect("a file");
         cluster.kill(name).await;
         cluster.start_again(name).await;
-        until_doctor_says(dir, &[], "norn.cluster.shards of ").await;
+        let words = if name == "ingester-1" { "stays as it is" } else { "of ingester-0 differs" };
+        until_doctor_says(dir, &[], &format!("norn.cluster.shards {words}")).await;
     }
     let shards = until("a split", async || {
         let state = cluster.control_state().await?;
@@ -102,6 +111,7 @@ async fn the_number_of_shards_is_the_median_of_the_ingesters_whoever_leads() {
     })
     .await;
     assert_eq!(shards, first + 1);
+    until_not_applied(&cluster, "ingester-0", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

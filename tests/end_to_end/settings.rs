@@ -34,7 +34,7 @@ async fn until_found(api: &ApiClient, query: &str) {
     .await;
 }
 
-async fn until_metric(api: &ApiClient, line: &str) {
+pub(crate) async fn until_metric(api: &ApiClient, line: &str) {
     until(line, async || {
         let (_, metrics) = api.get("/metrics").await?;
         if metrics.lines().any(|known| known == line) { Ok(()) } else { Err("another value".to_owned()) }
@@ -121,7 +121,7 @@ async fn what_is_not_in_force_is_named_in_the_api_the_log_and_a_metric() {
 }
 
 #[tokio::test]
-async fn settings_change_only_when_the_ingesters_agree() {
+async fn settings_change_when_more_than_half_of_the_ingesters_have_them() {
     let dir = tempfile::tempdir().expect("a directory");
     let configure =
         |text: &str| fs::write(dir.path().join("prometheus.yml"), format!("{text}\n{NO_SCRAPES}"));
@@ -133,17 +133,13 @@ async fn settings_change_only_when_the_ingesters_agree() {
         (0..3).map(|n| format!("ingester-{n}")).filter(|name| *name != leader).collect();
     configure("global: {external_labels: {cluster: us}}\nstorage: {tsdb: {out_of_order_time_window: 3d}}")
         .expect("a file");
-    for name in ["querier", &leader, &others[0]] {
+    for name in ["querier", &others[0]] {
         cluster.signal(name, "HUP");
     }
-    until("two ingesters that ask for the change", async || {
+    until("one ingester that asks for the change", async || {
         let printed = displayed(&api).await;
         let message = printed["notApplied"][0]["message"].as_str().unwrap_or_default();
-        if message.contains(&leader) && message.contains(&others[0]) {
-            Ok(())
-        } else {
-            Err(printed.to_string())
-        }
+        if message.contains(&others[0]) { Ok(()) } else { Err(printed.to_string()) }
     })
     .await;
     let waiting =

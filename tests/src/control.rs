@@ -234,6 +234,7 @@ async fn run_replica(
         lease,
         raise_level_after: Duration::MAX,
         objects: Arc::new(InMemory::new()),
+        shared_settings: Arc::default(),
     };
     let plane = ControlPlane::start(config, &host, addresses).await.expect("an empty group starts");
     plane.group.leadership().wait_for(|seen| seen.leader == Some(node)).await.expect("it elects itself");

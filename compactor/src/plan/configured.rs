@@ -45,42 +45,11 @@ impl ConfiguredRetention {
         let undo_ms = self.undo_ms.map(signed).or(in_force.map(|in_force| in_force.undo_ms));
         (rules, undo_ms.unwrap_or(ClusterRetention::UNDO_MS))
     }
-
-    /// Returns a configuration that keeps whatever this one or the retention in force keeps.
-    pub(crate) fn without_shortening(&self, in_force: ClusterRetention) -> Self {
-        let (own, undo_ms) = self.over(Some(in_force));
-        let kept = in_force.rules;
-        let longer = |own: Option<i64>, kept: Option<i64>| {
-            own.zip(kept).map_or(0, |(own, kept)| own.max(kept).unsigned_abs())
-        };
-        Self {
-            raw_ms: Some(longer(own.raw_ms, kept.raw_ms)),
-            five_minutes_ms: Some(longer(own.five_minutes_ms, kept.five_minutes_ms)),
-            hour_ms: Some(longer(own.hour_ms, kept.hour_ms)),
-            size_bytes: Some(own.size_bytes.zip(kept.size_bytes).map_or(0, |(own, kept)| own.max(kept))),
-            undo_ms: Some(undo_ms.max(in_force.undo_ms).unsigned_abs()),
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn without_agreement_each_limit_only_grows() {
-        let rules =
-            RetentionRules { raw_ms: Some(3), five_minutes_ms: Some(9), hour_ms: None, size_bytes: None };
-        let in_force = ClusterRetention { rules, undo_ms: 7, change: None };
-        let own = ConfiguredRetention {
-            raw_ms: Some(5),
-            size_bytes: Some(1),
-            undo_ms: Some(2),
-            ..ConfiguredRetention::default()
-        };
-        let expected = (RetentionRules { raw_ms: Some(5), ..rules }, 7);
-        assert_eq!(own.without_shortening(in_force).over(Some(in_force)), expected);
-    }
 
     #[test]
     fn a_missing_setting_shortens_nothing() {

@@ -19,7 +19,7 @@ impl MergeBench {
     async fn counting_worker(&self, name: &str, rules: Vec<SelectorRule>) -> SteppedCompactor {
         let mut worker = self.worker(name).await;
         worker.retention.config.selector_rules = rules;
-        crate::agreement::report(&worker.retention.config, worker.retention.session.shared_settings());
+        crate::settings::report(&worker.retention.config, worker.retention.session.shared_settings());
         let config = worker.merger.config.clone();
         let assessor = BlockAssessor { config, session: Arc::clone(&worker.merger.session) };
         worker.context.spawn("assess", assessor.run(worker.context.shutdown()));

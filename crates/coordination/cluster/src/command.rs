@@ -315,7 +315,7 @@ pub enum ControlCommand {
         /// Refused if a member joined after this membership. Only stored logs have another value than the highest.
         newest_member: Epoch,
     },
-    /// Reports the settings of an ingester's file, and changes those of the cluster if the ingesters agree. Level 4.
+    /// Reports the settings of an ingester's file, and changes those of the cluster that a majority asks for. Level 4.
     WantSettings {
         /// Ingester that reports.
         node: NodeId,

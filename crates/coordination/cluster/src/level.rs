@@ -56,6 +56,8 @@ impl ClusterLevel {
     pub const DELTA_ORIGINS: Self = Self(9);
     /// Since this level the external labels and the out-of-order window can change.
     pub const CHANGEABLE_SETTINGS: Self = Self(4);
+    /// Since this level a majority of the ingesters changes each of the settings in the control state, whatever the others ask for.
+    pub const SETTINGS_BY_MAJORITY: Self = Self(9);
     /// Since this level writers leave the cluster's own labels out of a series, and all readers find it in both forms.
     pub const CANONICAL_SERIES: Self = Self(4);
     /// Since this level the values of appends are packed before they are compressed.

@@ -29,6 +29,7 @@ pub mod job;
 pub mod lease;
 pub mod level;
 pub mod limits;
+pub mod majority;
 pub mod member;
 pub mod placement;
 pub mod planner;

@@ -1,6 +1,6 @@
 //! Limits on the number of series per value of a label, and each shard's share of them.
 //!
-//! 1. Once the files of the ingesters agree on the limits, the control leader copies them to the control state
+//! 1. Once more than half of the ingesters have loaded the same limits, one of them copies them to the control state
 //!    ([`crate::ControlCommand::SetSeriesLimits`]).
 //! 2. The leader of each shard writes the shard's limits to its log ([`ShardLimits`]), so that all replicas refuse the
 //!    same series.

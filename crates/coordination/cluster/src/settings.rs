@@ -1,7 +1,6 @@
 //! The settings that can change, and how ingesters with different files agree on them (`docs/design/control-state.md#settings`).
 //!
-//! Each ingester reports what its file says. The settings change when all live ingesters ask for the same, and these are more
-//! than half of all ingesters. Two such sets always overlap, so restarts and elections alone never change them back.
+//! Each ingester reports what its file says, and each setting changes by [the one rule](crate::majority).
 //!
 //! Queries use new external labels at once. Writers leave one out of series only from a [`LabelBorder`] on, so that all values
 //! for one timestamp meet in one series, whenever they arrive.
@@ -12,6 +11,7 @@ use std::sync::Arc;
 use model::{Epoch, NodeId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
+use crate::majority::find_majority;
 use crate::{
     ClusterLevel, ClusterSettings, ControlResponse, ControlState, DeleteLabels, MemberRole, StateError,
 };
@@ -157,7 +157,7 @@ impl ClusterSettings {
 impl ControlState {
     /// Returns whether an ingester's [`crate::ControlCommand::WantSettings`] would change anything.
     pub fn awaits_settings_of(&self, node: NodeId, wanted: &WantedSettings) -> bool {
-        // The ingesters may also come to agree because the last one with another file has left.
+        // A change may also become due because an ingester was removed, or the level was raised.
         self.level >= ClusterLevel::CHANGEABLE_SETTINGS
             && (self.wanted_settings.get(&node) != self.is_change(wanted).then_some(wanted)
                 || self.agreed_settings().is_some())
@@ -182,7 +182,7 @@ impl ControlState {
             self.wanted_settings.remove(&node);
         }
         if let (Some(agreed), Some(settings)) = (self.agreed_settings(), &self.settings) {
-            self.settings = Some(Arc::new(settings.changed_to(agreed, at_ms)));
+            self.settings = Some(Arc::new(settings.changed_to(&agreed, at_ms)));
             self.wanted_settings.clear();
         }
         Ok(ControlResponse::Done)
@@ -192,12 +192,28 @@ impl ControlState {
         self.settings.as_deref().is_some_and(|settings| settings.changed_to(wanted, None) != *settings)
     }
 
-    fn agreed_settings(&self) -> Option<&WantedSettings> {
-        let wanted = self.wanted_settings.values().next()?;
+    /// Returns the settings after the change that is due, if there is one.
+    fn agreed_settings(&self) -> Option<WantedSettings> {
+        let in_force = self.settings.as_deref()?;
         let ingesters = self.members.values().filter(|member| member.role == MemberRole::Ingester).count();
-        let is_unanimous = self
-            .live(MemberRole::Ingester)
-            .all(|member| self.wanted_settings.get(&member.node) == Some(wanted));
-        (is_unanimous && 2 * self.wanted_settings.len() > ingesters).then_some(wanted)
+        let requests = || self.wanted_settings.values();
+        if self.level < ClusterLevel::SETTINGS_BY_MAJORITY {
+            // Releases before 0.8.0 also wait for all live ingesters. Their replicas and logs must reach the same state as these.
+            let wanted = requests().next()?;
+            let is_unanimous = self
+                .live(MemberRole::Ingester)
+                .all(|member| self.wanted_settings.get(&member.node) == Some(wanted));
+            return (is_unanimous && 2 * requests().len() > ingesters).then(|| wanted.clone());
+        }
+        let labels = find_majority(requests().map(|wanted| &wanted.external_labels), ingesters);
+        let forgets = find_majority(requests().map(|wanted| wanted.forgets_former_labels), ingesters);
+        let window_ms = find_majority(requests().map(|wanted| wanted.out_of_order_window_ms), ingesters);
+        let agreed = WantedSettings {
+            external_labels: labels.unwrap_or(&in_force.external_labels).clone(),
+            forgets_former_labels: forgets.unwrap_or(false),
+            out_of_order_window_ms: window_ms.unwrap_or(in_force.given_window_ms()),
+            replicas: find_majority(requests().filter_map(|wanted| wanted.replicas), ingesters),
+        };
+        self.is_change(&agreed).then_some(agreed)
     }
 }

@@ -15,7 +15,7 @@ use cluster::command::FirstIngester;
 use cluster::{ClusterLevel, ControlCommand, ControlState, MemberRole, SeriesLimits, ShardMap, planner};
 use consensus::ConsensusError;
 use model::NodeId;
-use session::MedianSetting;
+use session::NumberSetting;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -32,7 +32,7 @@ const BOOTSTRAP_ROUND: Duration = Duration::from_millis(50);
 pub struct DutyConfig {
     /// Whether this process has the cluster key.
     pub has_key: bool,
-    /// How long an ingester may be unreachable before others replace it, until the ingesters have reported their values.
+    /// How long an ingester may be unreachable before others replace it, until the value of the cluster is known.
     pub replace_after: Duration,
     /// How long a member that is gone and holds nothing is remembered.
     pub forget_after: Duration,
@@ -158,12 +158,12 @@ impl ControlLeader {
                 commands.push(ControlCommand::Forget { node: member.node, epoch: member.epoch });
             }
         }
-        commands.extend(self.plan_limits(state));
+        commands.extend(self.first_limits(state));
         // This state still has that ingester as live, so the planner might give it the vote of one that is. The next round knows better.
         if expires_ingester {
             return commands;
         }
-        let replace_after = self.plane.leases.median_duration(state, MedianSetting::ReplaceAfterMs);
+        let replace_after = self.plane.leases.find_duration(state, NumberSetting::ReplaceAfterMs);
         let replace_after = replace_after.unwrap_or(self.config.replace_after);
         let is_lost = |node| away.get(&node).is_some_and(|away| *away >= replace_after);
         let durations = self.config.hung_disks.load();
@@ -177,14 +177,11 @@ impl ControlLeader {
         commands
     }
 
-    /// Sets the series limits once the ingesters agree on them.
-    fn plan_limits(&self, state: &ControlState) -> Option<ControlCommand> {
+    /// Gives a new cluster this node's series limits, so that they hold from its first sample on. Later a majority changes them.
+    fn first_limits(&self, state: &ControlState) -> Option<ControlCommand> {
         let limits = self.config.limits.load_full();
-        if state.level < ClusterLevel::SERIES_LIMITS || limits == state.series_limits {
-            return None;
-        }
-        // A new cluster takes all its settings from one ingester, so that they hold from its first sample on.
-        if !state.shard_map.shards.is_empty() && !self.plane.ingesters_agree_on(&limits, state) {
+        let is_new = state.shard_map.shards.is_empty();
+        if !is_new || state.level < ClusterLevel::SERIES_LIMITS || limits == state.series_limits {
             return None;
         }
         info!(label = limits.label, series = limits.series, total = limits.total, "setting series limits");

@@ -2,6 +2,7 @@
 //! memory; a new leader gives every member a fresh lease.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerts::Alarm;
@@ -10,7 +11,7 @@ use cluster::{ClusterLevel, ClusterMember, ControlState, MemberRelease, MemberRo
 use model::{Epoch, NodeId, ShardId};
 use parking_lot::Mutex;
 use proto::control::{AlarmCause, RoomReport, SettingDigest};
-use session::bounded_causes;
+use session::{SharedSettings, bounded_causes};
 
 /// The leader's memory of heartbeats.
 #[derive(Default)]
@@ -18,6 +19,10 @@ pub(crate) struct LeaseTable {
     heard: Mutex<HashMap<NodeId, LastSign>>,
     /// Since when members are known to be gone, with the epoch of the membership that ended.
     gone: Mutex<HashMap<NodeId, (Epoch, Instant)>>,
+    /// The settings of the ingester that hosts this replica. They remember the numbers in force across elections.
+    pub(crate) own_settings: Arc<SharedSettings>,
+    /// How long a membership lives after its last heartbeat.
+    pub(crate) lease: Duration,
 }
 
 /// The last heartbeat of one member.
@@ -50,6 +55,10 @@ pub(crate) enum OldestRead {
 }
 
 impl LeaseTable {
+    pub(crate) fn new(own_settings: Arc<SharedSettings>, lease: Duration) -> Self {
+        Self { own_settings, lease, ..Self::default() }
+    }
+
     /// Records a heartbeat; `false` when it comes too late: another member may soon have what this one held.
     pub(crate) fn renew(
         &self,
@@ -384,54 +393,6 @@ mod tests {
         assert_eq!(table.oldest_version(&state), Some(3), "who left reads nothing");
         table.clear();
         assert_eq!(table.oldest_version(&state), None);
-    }
-
-    #[test]
-    fn settings_are_agreed_only_when_most_members_live_and_all_of_those_were_heard() {
-        let mut state = bootstrapped();
-        let table = LeaseTable::default();
-        let members = ["a", "b", "c"].map(|name| join(&mut state, name, MemberRole::Ingester));
-        let timeout = session::MedianSetting::ReplaceAfterMs;
-        let hear = |(node, epoch): (NodeId, Epoch), digest: u64| {
-            table.renew(node, epoch, MemberRelease::own(), OldestRead::Unsaid, Instant::now());
-            let settings =
-                ["limits", timeout.key()].map(|name| SettingDigest { name: name.to_owned(), digest });
-            table.note_settings(node, settings.to_vec());
-        };
-        let agreed = |state: &ControlState| -> Vec<String> {
-            let settings = table.find_agreed(state, MemberRole::Ingester).settings;
-            settings.iter().map(|setting| format!("{}={}", setting.name, setting.digest)).collect()
-        };
-        hear(members[0], 1);
-        hear(members[1], 5);
-        assert!(agreed(&state).is_empty());
-        hear(members[2], 5);
-        assert_eq!(agreed(&state), ["norn.cluster.replace_after=5"]);
-        assert_eq!(table.median_duration(&state, timeout), Some(Duration::from_millis(5)));
-        state.apply(ControlCommand::Expire { node: members[0].0, epoch: members[0].1 });
-        assert_eq!(agreed(&state), ["limits=5", "norn.cluster.replace_after=5"]);
-        state.apply(ControlCommand::Expire { node: members[1].0, epoch: members[1].1 });
-        assert!(agreed(&state).is_empty());
-    }
-
-    #[test]
-    fn a_compactor_that_is_gone_is_named_while_its_settings_hold_up_others() {
-        let mut state = bootstrapped();
-        let table = LeaseTable::default();
-        let start = |state: &mut ControlState, name: &str, digest: u64| {
-            let (node, epoch) = join(state, name, MemberRole::Compactor);
-            table.renew(node, epoch, MemberRelease::own(), OldestRead::Unsaid, Instant::now());
-            table.note_settings(node, vec![SettingDigest { name: "the retention".to_owned(), digest }]);
-            ControlCommand::Expire { node, epoch }
-        };
-        let expire = start(&mut state, "old", 1);
-        state.apply(expire);
-        start(&mut state, "new", 1);
-        assert_eq!(table.describe_gone_compactors(&state), None, "nothing has changed");
-        start(&mut state, "new", 2);
-        assert!(table.describe_gone_compactors(&state).is_some_and(|text| text.contains("gone (old)")));
-        start(&mut state, "another", 2);
-        assert_eq!(table.describe_gone_compactors(&state), None, "the running ones are a majority");
     }
 
     #[test]

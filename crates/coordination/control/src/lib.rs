@@ -4,11 +4,10 @@
 //! Read in this order:
 //! 1. `entry`: what the log holds, and which cluster level each entry needs.
 //! 2. `machine` applies entries, and `snapshot` stores the result; `feed` and `alert_feed` publish it.
-//! 3. `service` answers members, watchers, rulers and notifiers; `leases` remembers their heartbeats, and `agreement` compares their settings.
+//! 3. `service` answers members, watchers, rulers and notifiers; `leases` remembers their heartbeats, and `votes` finds the majorities of their settings.
 //! 4. `duties` are the leader's: it places shards, expires memberships and raises the level. `waits` has what it cannot place.
 //! 5. [`ControlPlane`] puts these together, and `bootstrap` gives it its first state.
 
-mod agreement;
 mod alert_feed;
 mod bootstrap;
 mod duties;
@@ -19,6 +18,7 @@ mod machine;
 mod plane;
 mod service;
 mod snapshot;
+mod votes;
 mod waits;
 
 pub use alert_feed::AlertFeed;

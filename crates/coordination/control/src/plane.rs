@@ -33,6 +33,8 @@ pub struct ControlConfig {
     pub raise_level_after: Duration,
     /// The bucket, which says whether the level is held.
     pub objects: Arc<dyn ObjectStore>,
+    /// The settings of this node's session.
+    pub shared_settings: Arc<session::SharedSettings>,
 }
 
 /// A running replica. Clones share it, and it stops with its Raft host.
@@ -68,16 +70,7 @@ impl ControlPlane {
         let usage = Arc::clone(&machine.usage);
         let group = host.start_group(GroupId::CONTROL, machine, &config.first_voters).await?;
         let level = Arc::new(LevelKeeper::new(config.objects.clone(), config.raise_level_after));
-        Ok(Self {
-            group,
-            feed,
-            alerts,
-            usage,
-            config,
-            leases: Arc::default(),
-            waits: Arc::default(),
-            level,
-            addresses,
-        })
+        let leases = Arc::new(LeaseTable::new(config.shared_settings.clone(), config.lease));
+        Ok(Self { group, feed, alerts, usage, config, leases, waits: Arc::default(), level, addresses })
     }
 }

@@ -134,6 +134,19 @@ impl ControlService {
         Ok(())
     }
 
+    /// Refuses series limits without a majority: their proposer knows of the others only what its last heartbeat brought.
+    fn check_limits(&self, command: &ControlCommand) -> Result<(), Status> {
+        let ControlCommand::SetSeriesLimits { limits } = command else { return Ok(()) };
+        if !self.plane.group.is_leader() {
+            let group = self.plane.group.id();
+            return Err(self.refuse(&ConsensusError::NotLeader { group, leader: self.plane.group.leader() }));
+        }
+        if self.plane.leases.has_majority(&self.plane.feed.state(), limits) {
+            return Ok(());
+        }
+        Err(status(ErrorKind::Conflict, "no more than half of the ingesters have loaded these limits"))
+    }
+
     async fn propose_command(&self, command: &ControlCommand) -> Result<(u64, ControlResponse), Status> {
         let applied = self.plane.group.propose(command.encode().into()).await.map_err(|e| self.refuse(&e))?;
         let response = ControlResponse::decode(&applied.response)
@@ -259,8 +272,10 @@ impl Control for ControlService {
         }
         self.plane.leases.note_causes(node, causes, &undecided_alarms);
         self.plane.leases.note_settings(node, settings);
-        let agreed =
-            state.members.get(&node).map(|member| self.plane.leases.find_agreed(&state, member.role));
+        let agreed = state
+            .members
+            .get(&node)
+            .map(|member| self.plane.leases.find_agreed(&state, member.role, Instant::now()));
         let mut response = HeartbeatResponse {
             oldest_version,
             version: state.version,
@@ -292,7 +307,6 @@ impl Control for ControlService {
                 | ControlCommand::Place { .. }
                 | ControlCommand::Join { .. }
                 | ControlCommand::RaiseLevel { .. }
-                | ControlCommand::SetSeriesLimits { .. }
                 | ControlCommand::RequireKey { .. }
         );
         if is_leaders {
@@ -306,6 +320,7 @@ impl Control for ControlService {
             );
             return Err(status(ErrorKind::Conflict, message));
         }
+        self.check_limits(&command)?;
         self.place_split(&mut command)?;
         let (version, response) = self.propose_command(&command).await?;
         Ok(Response::new(ProposeResponse { version, response: response.encode().into() }))

@@ -56,5 +56,5 @@ pub use pins::VersionPin;
 pub use replica_survey::{REPLICA_LAG_MAX, ReplicaSurvey};
 pub use sample_changes::{ChangesError, ChangesSince, ShardMark};
 pub use sample_times::{SampleTimesError, SeriesTimes};
-pub use shared_settings::{MedianSetting, SharedSettings};
+pub use shared_settings::{NumberSetting, SharedSettings};
 pub use state_stream::{StateStream, StateStreamError, StateUpdate};

@@ -122,7 +122,7 @@ pub struct ClusterSession {
     /// Oldest version read by any member, from the control leader's last response; 0 if unknown.
     oldest_of_all: AtomicU64,
     room: Mutex<Option<RoomReport>>,
-    shared_settings: SharedSettings,
+    shared_settings: Arc<SharedSettings>,
     own_causes: Arc<OwnCauses>,
     /// The causes of alarms at all members, from the control leader's last response; `None` while nobody here asks for them.
     all_causes: Mutex<Option<Vec<AlarmCause>>>,
@@ -148,7 +148,7 @@ impl ClusterSession {
             pins: Arc::default(),
             oldest_of_all: AtomicU64::new(0),
             room: Mutex::default(),
-            shared_settings: SharedSettings::default(),
+            shared_settings: Arc::default(),
             own_causes: Arc::default(),
             all_causes: Mutex::default(),
         })
@@ -283,7 +283,7 @@ impl ClusterSession {
     }
 
     /// Returns where this member reports the settings that all of its role should share.
-    pub fn shared_settings(&self) -> &SharedSettings {
+    pub fn shared_settings(&self) -> &Arc<SharedSettings> {
         &self.shared_settings
     }
 

@@ -1,5 +1,5 @@
 //! The settings that a member applies to the whole cluster while it leads. They travel with its heartbeats, and the control leader
-//! answers with what the members of that role agree on (`docs/design/control-state.md#settings`).
+//! answers with the values that more than half of that role have loaded (`docs/design/control-state.md#settings`).
 //!
 //! A value travels as the digest of a text. Members of two releases must write the same text for the series limits and the retention,
 //! or these could not change during an upgrade. So those texts are written out by hand, as 0.7.0 had them, and tests pin their digests.
@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use proto::control::{AgreedSettings, SettingDigest};
 use tokio::sync::watch;
 
-/// A number in the ingesters' files, of which the cluster uses the median. [`Self::NEVER`] turns a threshold or interval off.
+/// A number in the ingesters' files that holds for the whole cluster. [`Self::NEVER`] turns a threshold or interval off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MedianSetting {
+pub enum NumberSetting {
     /// How long an ingester may be down before others replace it.
     ReplaceAfterMs,
     /// How long an upgrade can be rolled back.
@@ -28,10 +28,11 @@ pub enum MedianSetting {
     ShippingIntervalMs,
 }
 
-impl MedianSetting {
-    /// Sorts after all other values, unlike the 0 of the files.
+impl NumberSetting {
+    /// Stands for the 0 of the files in heartbeats.
     pub const NEVER: u64 = u64::MAX;
-    const ALL: [Self; 6] = [
+    /// All of them.
+    pub const ALL: [Self; 6] = [
         Self::ReplaceAfterMs,
         Self::RaiseLevelAfterMs,
         Self::SplitSeries,
@@ -51,31 +52,37 @@ impl MedianSetting {
             Self::ShippingIntervalMs => "norn.storage.log_shipping_interval",
         }
     }
-
-    /// Returns the setting with this key.
-    pub fn from_key(key: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|setting| setting.key() == key)
-    }
-
-    /// Returns the median. Of two middle values it takes the one that loses no sample, and postpones what cannot be undone.
-    pub fn choose(self, mut values: Vec<u64>) -> Option<u64> {
-        values.sort_unstable();
-        if matches!(self, Self::Shards | Self::ShippingIntervalMs) {
-            values.reverse();
-        }
-        values.get(values.len() / 2).copied()
-    }
 }
 
-/// This member's settings, and what its role agrees on. Both are by the name of the setting.
+/// This member's settings, and those of the majority of its role. Both are by the name of the setting.
 #[derive(Default)]
 pub struct SharedSettings {
     own: Mutex<BTreeMap<&'static str, u64>>,
-    /// `None` before the first response to a heartbeat.
-    agreed: watch::Sender<Option<BTreeMap<String, u64>>>,
+    known: watch::Sender<KnownSettings>,
+}
+
+/// What a member knows of the cluster's settings.
+#[derive(Default)]
+struct KnownSettings {
+    /// Whether a heartbeat has been answered.
+    is_answered: bool,
+    /// The digests that have a majority now, and the numbers that last had one.
+    agreed: BTreeMap<String, u64>,
+    /// The keys that the role has found not to be in force.
+    unapplied: Vec<&'static str>,
 }
 
 impl SharedSettings {
+    /// The name of the compactors' retention in heartbeats.
+    pub const RETENTION: &str = "the retention";
+    /// The name of the compactors' retention rules in heartbeats.
+    pub const SELECTOR_RULES: &str = "norn.storage.retention_rules";
+
+    /// Returns whether a setting has one value in the whole cluster. Each process keeps its own value of the others.
+    pub fn is_cluster_wide(name: &str) -> bool {
+        [SeriesLimits::KEY, Self::RETENTION, Self::SELECTOR_RULES].contains(&name) || is_number(name)
+    }
+
     /// Returns the digest of a value's text.
     pub fn digest(text: &str) -> u64 {
         xxhash_rust::xxh3::xxh3_64(text.as_bytes())
@@ -110,25 +117,50 @@ impl SharedSettings {
     }
 
     /// Reports a number from the next heartbeat on.
-    pub fn report_number(&self, setting: MedianSetting, value: u64) {
+    pub fn report_number(&self, setting: NumberSetting, value: u64) {
         self.own.lock().insert(setting.key(), value);
     }
 
-    /// Returns whether all live members of this role, and more than half of all, have this member's value.
+    /// Returns whether more than half of this role have this member's value.
     pub fn is_agreed(&self, name: &str) -> bool {
         self.find_agreed(name).is_some_and(|digest| self.own.lock().get(name) == Some(&digest))
     }
 
-    /// Returns the last known median; `None` until the control leader has heard enough ingesters.
-    pub fn median(&self, setting: MedianSetting) -> Option<u64> {
+    /// Returns whether more than half of this role have the same value, and this member has another one.
+    pub fn is_outvoted(&self, name: &str) -> bool {
+        self.find_agreed(name).is_some_and(|digest| self.own.lock().get(name) != Some(&digest))
+    }
+
+    /// Returns the number in force: the last one that had a majority. `None` until this member has heard of one.
+    pub fn number(&self, setting: NumberSetting) -> Option<u64> {
         self.find_agreed(setting.key())
     }
 
-    /// Waits until a heartbeat has been answered and a condition on these settings holds. Cancel-safe.
+    /// Notes a number that has a majority. The control leader sees that before its own heartbeat is answered.
+    pub fn note_number(&self, setting: NumberSetting, value: u64) {
+        self.known
+            .send_if_modified(|known| known.agreed.insert(setting.key().to_owned(), value) != Some(value));
+    }
+
+    /// Notes the keys of this member's settings that differ from those in the control state.
+    pub fn note_unapplied(&self, keys: Vec<&'static str>) {
+        self.known.send_modify(|known| known.unapplied = keys);
+    }
+
+    /// Returns the keys of this member's numbers that are not in force, and those of [`Self::note_unapplied`].
+    pub fn list_unapplied(&self) -> Vec<&'static str> {
+        let mut keys = self.known.borrow().unapplied.clone();
+        keys.extend(
+            NumberSetting::ALL.into_iter().map(NumberSetting::key).filter(|key| self.is_outvoted(key)),
+        );
+        keys
+    }
+
+    /// Waits until a heartbeat has been answered and a condition holds, which is checked again with each response. Cancel-safe.
     pub async fn wait_until(&self, holds: impl Fn(&Self) -> bool) {
-        let mut responses = self.agreed.subscribe();
+        let mut responses = self.known.subscribe();
         loop {
-            let is_answered = responses.borrow_and_update().is_some();
+            let is_answered = responses.borrow_and_update().is_answered;
             if is_answered && holds(self) {
                 return;
             }
@@ -137,33 +169,37 @@ impl SharedSettings {
     }
 
     fn find_agreed(&self, name: &str) -> Option<u64> {
-        self.agreed.borrow().as_ref()?.get(name).copied()
+        self.known.borrow().agreed.get(name).copied()
     }
 
-    pub(crate) fn to_wire(&self) -> Vec<SettingDigest> {
+    /// Returns this member's settings for a heartbeat.
+    pub fn to_wire(&self) -> Vec<SettingDigest> {
         let own = self.own.lock();
         own.iter().map(|(name, digest)| SettingDigest { name: (*name).to_owned(), digest: *digest }).collect()
     }
 
     /// Notes the control leader's response. A leader before 0.7.0 compares nothing, so each ingester then has its own numbers.
-    pub(crate) fn note_agreed(&self, response: Option<AgreedSettings>) {
-        let is_number = |name: &str| MedianSetting::from_key(name).is_some();
+    pub fn note_agreed(&self, response: Option<AgreedSettings>) {
         let settings = match response {
             Some(response) => response.settings,
             None => self.to_wire().into_iter().filter(|setting| is_number(&setting.name)).collect(),
         };
-        self.agreed.send_modify(|agreed| {
-            let agreed = agreed.get_or_insert_default();
-            // A new leader knows no median until it has heard the ingesters.
-            agreed.retain(|name, _| is_number(name));
-            agreed.extend(settings.into_iter().map(|setting| (setting.name, setting.digest)));
+        self.known.send_modify(|known| {
+            known.is_answered = true;
+            // Numbers are stored nowhere else, and must stay while no value has a majority.
+            known.agreed.retain(|name, _| is_number(name));
+            known.agreed.extend(settings.into_iter().map(|setting| (setting.name, setting.digest)));
         });
     }
 }
 
+fn is_number(name: &str) -> bool {
+    NumberSetting::ALL.iter().any(|setting| setting.key() == name)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::MedianSetting::{RaiseLevelAfterMs, Shards, ShippingIntervalMs};
+    use super::NumberSetting::Shards;
     use super::*;
 
     #[test]
@@ -175,23 +211,9 @@ mod tests {
     }
 
     #[test]
-    fn one_ingester_is_outvoted_and_a_tie_takes_the_safer_value() {
-        for (setting, values, expected) in [
-            (RaiseLevelAfterMs, vec![60, 0, 60], Some(60)),
-            (RaiseLevelAfterMs, vec![0, 60, 0], Some(0)),
-            (RaiseLevelAfterMs, vec![60, 0], Some(60)),
-            (Shards, vec![3, 30], Some(3)),
-            (ShippingIntervalMs, vec![MedianSetting::NEVER, 60], Some(60)),
-            (Shards, vec![], None),
-        ] {
-            assert_eq!(setting.choose(values.clone()), expected, "{setting:?} of {values:?}");
-        }
-    }
-
-    #[test]
-    fn a_median_outlasts_an_election_and_an_agreement_does_not() {
+    fn a_number_outlasts_an_election_and_an_agreement_does_not() {
         let shared = SharedSettings::default();
-        let known = || (shared.median(Shards), shared.is_agreed("retention"));
+        let known = || (shared.number(Shards), shared.is_agreed("retention"));
         shared.report("retention", "7");
         shared.report_number(Shards, 3);
         let settings = shared.to_wire();
@@ -201,6 +223,7 @@ mod tests {
         assert_eq!(known(), (Some(3), true));
         shared.note_agreed(Some(AgreedSettings::default()));
         assert_eq!(known(), (Some(3), false));
+        assert_eq!(shared.list_unapplied(), ["norn.cluster.shards"]);
         shared.note_agreed(None);
         assert_eq!(known(), (Some(30), false), "the leader is of an earlier release");
     }

@@ -44,7 +44,36 @@ fn report(state: &mut ControlState, (node, epoch): Membership, wanted: &WantedSe
 }
 
 #[test]
-fn settings_change_when_all_live_ingesters_agree_and_are_a_majority() {
+fn each_setting_follows_its_own_majority() {
+    let (mut state, [a, b, c]) = cluster_of(["i", "j", "k"]);
+    state.level = ClusterLevel::SETTINGS_BY_MAJORITY;
+    let mut ask = |member: Membership, label: &str, window_ms: i64| {
+        let wanted = WantedSettings { out_of_order_window_ms: Some(window_ms), ..named(label) };
+        let command = ControlCommand::WantSettings { node: member.0, epoch: member.1, wanted, at_ms: None };
+        assert_eq!(state.apply(command), ControlResponse::Done);
+        let settings = state.settings.as_deref().expect("founded");
+        (settings.external_labels.get("cluster").cloned(), settings.given_window_ms())
+    };
+    let eu = Some("eu".to_owned());
+    assert_eq!(ask(a, "eu", 10), (None, Some(0)));
+    assert_eq!(ask(b, "eu", 20), (eu.clone(), Some(0)));
+    assert_eq!(ask(b, "eu", 20), (eu.clone(), Some(0)));
+    assert_eq!(ask(c, "us", 20), (eu, Some(20)));
+}
+
+#[test]
+fn a_majority_that_waited_for_the_level_has_its_way_after_the_raise() {
+    let (mut state, [a, b, _]) = cluster_of(["i", "j", "k"]);
+    state.level = ClusterLevel(8);
+    for member in [a, b] {
+        assert!(report(&mut state, member, &named("eu")).external_labels.is_empty());
+    }
+    state.level = ClusterLevel::SETTINGS_BY_MAJORITY;
+    assert_eq!(report(&mut state, a, &named("eu")).external_labels["cluster"], "eu");
+}
+
+#[test]
+fn below_level_9_settings_change_when_all_live_ingesters_agree_and_are_a_majority() {
     let (mut state, [a, b, c]) = cluster_of(["i", "j", "k"]);
     assert!(report(&mut state, a, &named("eu")).external_labels.is_empty());
     assert!(report(&mut state, b, &named("eu")).external_labels.is_empty());

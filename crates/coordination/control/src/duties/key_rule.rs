@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use cluster::{ClusterLevel, ClusterMember, ControlCommand, ControlState, MemberRole};
 use model::Epoch;
 use parking_lot::Mutex;
-use session::MedianSetting;
+use session::NumberSetting;
 use tracing::info;
 
 use crate::leases::LeaseTable;
@@ -65,7 +65,7 @@ impl KeyRule {
             return None;
         }
         let since = *memory.sent_since.get_or_insert(now);
-        let wait = leases.median_duration(state, MedianSetting::RaiseLevelAfterMs).unwrap_or(self.wait);
+        let wait = leases.find_duration(state, NumberSetting::RaiseLevelAfterMs).unwrap_or(self.wait);
         if !memory.is_new && now.duration_since(since) < wait {
             return None;
         }

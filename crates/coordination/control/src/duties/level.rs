@@ -16,7 +16,7 @@ use model::Epoch;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
-use session::MedianSetting;
+use session::NumberSetting;
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tracing::{info, warn};
 
@@ -144,7 +144,7 @@ impl LevelKeeper {
     }
 
     fn rollback_period(&self, state: &ControlState, leases: &LeaseTable) -> Duration {
-        leases.median_duration(state, MedianSetting::RaiseLevelAfterMs).unwrap_or(self.raise_after)
+        leases.find_duration(state, NumberSetting::RaiseLevelAfterMs).unwrap_or(self.raise_after)
     }
 
     /// Returns whether the rollback period is over.

@@ -108,16 +108,21 @@ impl SettingsReport {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut seen = Arc::<ControlState>::default();
         let mut waiting = Vec::new();
+        let shared = session.shared_settings();
+        let mut seen_keys = Vec::new();
         loop {
             let state = states.borrow_and_update().clone();
-            if (&state.settings, state.level, &state.wanted_settings, &state.series_limits)
-                != (&seen.settings, seen.level, &seen.wanted_settings, &seen.series_limits)
+            let keys = shared.list_unapplied();
+            if (&state.settings, state.level, &state.wanted_settings, &state.series_limits, &keys)
+                != (&seen.settings, seen.level, &seen.wanted_settings, &seen.series_limits, &seen_keys)
             {
                 self.update();
             }
             seen = state;
+            seen_keys = keys;
             tokio::select! {
                 Ok(()) = states.changed() => {}
+                () = shared.wait_until(|shared| shared.list_unapplied() != seen_keys) => {}
                 _ = ticks.tick() => {
                     let before = std::mem::replace(&mut waiting, self.redacted.read().not_applied.clone());
                     self.memory.lock().log(waiting.iter().filter(|setting| before.contains(setting)));
@@ -129,7 +134,12 @@ impl SettingsReport {
     fn update(&self) {
         let mut memory = self.memory.lock();
         let state = self.session.as_ref().map(|session| session.state()).unwrap_or_default();
-        let not_applied = memory.settings.unapplied(&state);
+        let mut not_applied = memory.settings.unapplied(&state);
+        if let Some(session) = &self.session {
+            let keys = session.shared_settings().list_unapplied();
+            not_applied
+                .extend(keys.into_iter().map(|key| unapplied::describe_shared(key, session.config().role)));
+        }
         for reason in REASONS {
             let count = not_applied.iter().filter(|setting| setting.reason == reason).count();
             self.metrics.not_applied.get_or_create(&[("reason", reason)]).set(count as i64);

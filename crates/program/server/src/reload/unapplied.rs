@@ -17,7 +17,7 @@ use crate::settings::{GivenSettings, ProcessMode, has_ignored_window, wanted_win
 const RESTART: &str = "restart";
 /// It is fixed when the cluster is bootstrapped.
 const BOOTSTRAP: &str = "bootstrap";
-/// The ingesters do not all have this value.
+/// No more than half of the members that read it have this value.
 pub(super) const AGREEMENT: &str = "agreement";
 /// The cluster level is too low.
 const LEVEL: &str = "level";
@@ -232,12 +232,30 @@ fn obstacle(key: &str, state: &ControlState) -> (&'static str, String) {
     let asking = state.wanted_settings.keys().filter_map(|node| state.members.get(node));
     let asking: Vec<&str> = asking.map(|member| member.name.as_str()).collect();
     let asking = if asking.is_empty() { "none".to_owned() } else { asking.join(", ") };
-    let rule =
-        "it changes when all running ingesters, and more than half of all, have loaded the same settings";
     if key == SeriesLimits::KEY {
-        return (AGREEMENT, format!("{rule}; norn doctor names those that differ"));
+        return (AGREEMENT, describe_rule(MemberRole::Ingester));
     }
+    let rule = if state.level < ClusterLevel::SETTINGS_BY_MAJORITY {
+        "until the upgrade is finished, it changes when all running ingesters have loaded the same settings"
+    } else {
+        "it changes when more than half of the ingesters have loaded the same value"
+    };
     (AGREEMENT, format!("{rule}; requesting a change: {asking}"))
+}
+
+/// Describes a setting that a member reports in its heartbeats, and of which the cluster has another value.
+pub(super) fn describe_shared(key: &'static str, role: MemberRole) -> UnappliedSetting {
+    UnappliedSetting {
+        key,
+        reason: AGREEMENT,
+        message: format!("the cluster has another value: {}", describe_rule(role)),
+    }
+}
+
+fn describe_rule(role: MemberRole) -> String {
+    format!(
+        "it changes when more than half of the {role}s have loaded the same value; norn doctor names those that differ"
+    )
 }
 
 fn yaml_of(labels: &BTreeMap<String, String>) -> Option<String> {

@@ -1,5 +1,4 @@
-//! Decides how much of its own retention a compactor may put in force. It may keep more by itself, but less only when the compactors
-//! agree (`docs/design/control-state.md#settings`).
+//! Reports a compactor's settings to the control group, and compares them with those in force (`docs/design/control-state.md#settings`).
 
 use cluster::{ControlState, MatcherText, SelectorRule};
 use session::SharedSettings;
@@ -7,42 +6,30 @@ use session::SharedSettings;
 use crate::CompactorConfig;
 use crate::plan::{ConfiguredRetention, DownsampleAge};
 
-const RETENTION: &str = "the retention";
-const SELECTOR_RULES: &str = "norn.storage.retention_rules";
-
-/// What a round of retention applies.
-pub(crate) struct AllowedRetention<'a> {
-    pub(crate) retention: ConfiguredRetention,
-    pub(crate) selector_rules: &'a [SelectorRule],
-    /// The names of the settings that wait for the other compactors.
-    pub(crate) waiting: Vec<&'static str>,
+/// Returns the retention rules in force.
+pub(crate) fn find_selector_rules(state: &ControlState) -> &[SelectorRule] {
+    state.catalogue.selector_retention().map_or(&[], |set| set.rules.as_slice())
 }
 
-impl<'a> AllowedRetention<'a> {
-    pub(crate) fn new(config: &'a CompactorConfig, state: &ControlState, settings: &SharedSettings) -> Self {
-        let mut allowed =
-            Self { retention: config.retention, selector_rules: &config.selector_rules, waiting: Vec::new() };
-        if let Some(in_force) = state.retention.filter(|_| !settings.is_agreed(RETENTION)) {
-            allowed.retention = config.retention.without_shortening(in_force);
-            if allowed.retention.over(state.retention) != config.retention.over(state.retention) {
-                allowed.waiting.push(RETENTION);
-            }
-        }
-        let are_in_force =
-            state.catalogue.selector_retention().is_some_and(|set| set.rules == config.selector_rules);
-        if !are_in_force && !config.selector_rules.is_empty() && !settings.is_agreed(SELECTOR_RULES) {
-            // The new rules may correct those in force, so neither remove anything meanwhile.
-            allowed.selector_rules = &[];
-            allowed.waiting.push(SELECTOR_RULES);
-        }
-        allowed
-    }
+/// Returns the keys of a compactor's retention whose values are not in force.
+pub(crate) fn list_unapplied(config: &CompactorConfig, state: &ControlState) -> Vec<&'static str> {
+    let Some(in_force) = state.retention else { return Vec::new() };
+    let (own, undo_ms) = config.retention.over(Some(in_force));
+    let differences = [
+        ("norn.storage.retention_time", own.raw_ms != in_force.rules.raw_ms),
+        ("norn.storage.retention_5m", own.five_minutes_ms != in_force.rules.five_minutes_ms),
+        ("norn.storage.retention_1h", own.hour_ms != in_force.rules.hour_ms),
+        ("norn.storage.retention_size", own.size_bytes != in_force.rules.size_bytes),
+        ("norn.storage.undo_window", undo_ms != in_force.undo_ms),
+        (SharedSettings::SELECTOR_RULES, config.selector_rules != find_selector_rules(state)),
+    ];
+    differences.into_iter().filter_map(|(key, differs)| differs.then_some(key)).collect()
 }
 
 /// Reports the settings that all compactors should share.
 pub(crate) fn report(config: &CompactorConfig, settings: &SharedSettings) {
-    settings.report(RETENTION, &format_retention(config.retention));
-    settings.report(SELECTOR_RULES, &format_rules(&config.selector_rules));
+    settings.report(SharedSettings::RETENTION, &format_retention(config.retention));
+    settings.report(SharedSettings::SELECTOR_RULES, &format_rules(&config.selector_rules));
     let ages = [config.downsampling.five_minutes, config.downsampling.hour].map(|age| match age {
         DownsampleAge::BeforeExpiry => "before expiry".to_owned(),
         DownsampleAge::After(age_ms) => age_ms.to_string(),
