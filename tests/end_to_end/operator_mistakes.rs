@@ -7,8 +7,11 @@ use serde_json::json;
 use tests::kube_api::KubeApi;
 
 use crate::doctor::write_kubeconfig;
-use crate::harness::{ApiClient, LocalCluster, NO_SCRAPES, NornProcess, norn_command, until};
+use crate::harness::{
+    ApiClient, BinaryRelease, LocalCluster, NO_SCRAPES, NornProcess, free_ports, norn_command, until,
+};
 use crate::long_views::norn;
+use crate::real_programs::required_path;
 use crate::recovery::not_ready;
 
 const INGESTERS: [&str; 3] = ["ingester-0", "ingester-1", "ingester-2"];
@@ -31,6 +34,14 @@ async fn until_doctor_says(dir: &Path, flags: &[&str], words: &str) -> bool {
         if text.contains(words) { Ok(has_passed) } else { Err(text) }
     })
     .await
+}
+
+async fn until_limit(cluster: &LocalCluster, series: u64) {
+    until("the limit", async || {
+        let total = cluster.control_state().await?.series_limits.total;
+        if total == series { Ok(()) } else { Err(format!("{total} instead of {series}")) }
+    })
+    .await;
 }
 
 /// Waits until a member counts so many settings that wait for a majority.
@@ -61,8 +72,7 @@ async fn series_limits_change_when_a_majority_has_them_whatever_the_leader_has()
     for name in INGESTERS.into_iter().filter(|name| *name != leader) {
         cluster.signal(name, "HUP");
     }
-    until("the new limit", async || if limit().await? == 8 { Ok(()) } else { Err("the old one".to_owned()) })
-        .await;
+    until_limit(&cluster, 8).await;
     until_not_applied(&cluster, &leader, 1).await;
 }
 
@@ -79,11 +89,33 @@ async fn ingesters_that_start_without_limits_lift_them() {
         process.ready().await;
         restarted.push(process);
     }
-    until("no limits", async || {
-        let total = cluster.control_state().await?.series_limits.total;
-        if total == 0 { Ok(()) } else { Err(format!("a limit of {total}")) }
-    })
-    .await;
+    until_limit(&cluster, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
+async fn limits_change_beside_ingesters_of_0_7_and_after_a_rollback() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let binary = Path::new(&required_path("NORN_TEST_RELEASED")).join("0.7.0");
+    let earlier = || BinaryRelease::Earlier(&binary);
+    set_limit(dir, 100);
+    let flags = ["--config.file=prometheus.yml".to_owned()];
+    let mut cluster = LocalCluster::start_release(earlier(), dir, free_ports(22), &flags).await;
+    // Each restart loads the limit of the step before, so only the reloads change it.
+    let upgrades = INGESTERS.map(|name| (name, BinaryRelease::Today));
+    let rollbacks = INGESTERS.map(|name| (name, earlier()));
+    for (series, (name, release)) in (101..).zip(upgrades.into_iter().chain(rollbacks)) {
+        cluster.stop(name).await;
+        cluster.begin_release(name, release);
+        cluster.wait_again(name).await;
+        until_limit(&cluster, series - 1).await;
+        set_limit(dir, series);
+        for name in INGESTERS {
+            cluster.signal(name, "HUP");
+        }
+        until_limit(&cluster, series).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
