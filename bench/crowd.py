@@ -4,14 +4,16 @@
     bench/crowd.py kube-prometheus/manifests [--scale 35] [--systems cluster prometheus --peers DIR]
 
 Each system runs alone, with default blocks and an hour of history. It prints a row for nobody, for each number of viewers
-with max_age, and for twenty without it, who first ask equal queries and then each their own.
+with max_age, and for twenty without it, who first ask equal queries and then each their own. A cluster also gets twenty
+through a hub, first while the hub's other cluster is there and then while it is away.
 
-The exit status is 1 if Norn missed an evaluation, failed a heartbeat or held an election.
+The exit status is 1 if Norn missed an evaluation, failed a probe or a heartbeat, or held an election.
 bench/METHODS.md has the method. It needs the packages of bench/requirements.txt.
 """
 
 import argparse
 import dataclasses
+import json
 import math
 import multiprocessing
 import signal
@@ -22,6 +24,8 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from typing import NamedTuple
 
+from harness import client, systems
+from harness.cluster import LocalCluster
 from harness.command import parser_of, print_head, print_row
 from harness.processes import Lab
 from harness.systems import System
@@ -42,7 +46,14 @@ WARM_SECONDS = 60
 PART_MS = 20 * MINUTE
 OPENING_SECONDS_MAX = 20
 SHARING = {"max_age": "10s"}
-FAULTS = ("missed evaluations", "failed heartbeats", "new terms")
+# As in the charts' data sources.
+HUB_SHARING = SHARING | {"partial_response": "true"}
+KINDS = ["max_age", "exact", "hub"]
+LABELS = {"cluster": "prod"}
+# Kubernetes asks less often, but a short stall should not go unnoticed. The timeout is the shorter one of the chart.
+PROBE_PAUSE_SECONDS = 2
+PROBE_TIMEOUT_SECONDS = 3
+FAULTS = ("missed evaluations", "failed probes", "failed heartbeats", "new terms")
 
 
 class Crowd(NamedTuple):
@@ -61,29 +72,86 @@ class Crowd(NamedTuple):
         return viewers
 
 
-def start_with_history(lab: Lab, name: str, args: argparse.Namespace, files: Files) -> tuple[System, dict[str, str]]:
-    """Returns a system and the dashboards' variables. Scrapes and rules begin after the history, which would else be late."""
+class Hub:
+    """A hub over a cluster and an empty second one, which can go away."""
+
+    def __init__(self, cluster: LocalCluster) -> None:
+        lab = cluster.lab
+        addresses = {"prod": lab.address(), "other": lab.address()}
+        cluster.sections["global"] = {"listen_address": addresses["prod"]}
+        cluster.stop("querier-0", how=signal.SIGTERM)
+        cluster.start("querier-0")
+        cluster.wait_ready()
+        config = {
+            "global": {"external_labels": {"cluster": "other"}},
+            "scrape_configs": [],
+            "norn": {"global": {"listen_address": addresses["other"]}},
+        }
+        self.other = systems.standalone(lab, cluster.norn, name="other", config=config)
+        self.querier = System(lab, "hub")
+        entries = [{"name": name, "addresses": [address]} for name, address in addresses.items()]
+        file = self.querier.file("norn.yml", {"norn": {"global": {"clusters": entries}}})
+        address = lab.address()
+        command = [cluster.norn, "querier", f"--config.file={file}", f"--web.listen-address={address}"]
+        systems.single_server(self.querier, address, command)
+
+    def cpu(self) -> float:
+        return self.querier.cpu() + self.other.cpu()
+
+    def is_partial(self, panel: Query) -> bool:
+        answer = json.loads(client.get(panel.url(self.querier.url, round(time.time(), 3), {}) + "&partial_response=true"))
+        return any("partial result" in warning for warning in answer.get("warnings", []))
+
+
+class Subject(NamedTuple):
+    """What is measured. The hub runs during all rows, so that the row for nobody includes its idle cost."""
+
+    system: System
+    hub: Hub | None
+    # What a user has chosen in the dashboards.
+    variables: Mapping[str, str]
+
+
+def start_with_history(lab: Lab, name: str, args: argparse.Namespace, files: Files) -> Subject:
+    """Scrapes and rules begin after the history, which would else be late."""
     data = Data(round(time.time() * 1000) // MINUTE * MINUTE, args.scale)
     kubernetes(data, files)
     targets = Targets(lab, make_pages(data), SCRAPE_INTERVAL_SECONDS)
-    system = start_monitor(lab, name, args, Job(Targets(lab, [], SCRAPE_INTERVAL_SECONDS)))
+    system = start_monitor(lab, name, args, Job(Targets(lab, [], SCRAPE_INTERVAL_SECONDS), external_labels=LABELS))
+    hub = Hub(system) if "hub" in args.crowds and isinstance(system, LocalCluster) else None
     for start in range(data.end - HOUR, data.end + 1, PART_MS):
         # The last part is the time that loading has taken.
         for _, request in data.hours(start, min(start + PART_MS, round(time.time() * 1000) // MINUTE * MINUTE)):
             system.write(request)
-    system.file("prometheus.yml", Job(targets, files.groups).make_config(system))
+    system.file("prometheus.yml", Job(targets, files.groups, external_labels=LABELS).make_config(system))
     for process in system.running.values():
         process.send_signal(signal.SIGHUP)
     time.sleep(WARM_SECONDS)
-    return system, data.variables
+    return Subject(system, hub, data.variables)
 
 
-def read_counters(system: System) -> dict[str, float]:
+def probe(urls: Sequence[str], seconds: float) -> list[str]:
+    """Probes processes as Kubernetes does, each time on a new connection. Returns the failures."""
+    failures = []
+    end = time.time() + seconds
+    while time.time() + PROBE_PAUSE_SECONDS < end:
+        time.sleep(PROBE_PAUSE_SECONDS)
+        for url in (f"{url}/-/{path}" for url in urls for path in ("ready", "healthy")):
+            try:
+                client.get(url, headers=client.NO_KEEP_ALIVE, timeout=PROBE_TIMEOUT_SECONDS)
+            except OSError as error:
+                failures.append(f"{url}: {error}")
+    return failures
+
+
+def read_counters(subject: Subject) -> dict[str, float]:
+    system, hub, _ = subject
+
     def add_up(name: str) -> float:
         return sum(system.metric(process, name) for process in system.running)
 
     return {
-        "processor seconds": system.cpu(),
+        "processor seconds": system.cpu() + (hub.cpu() if hub else 0),
         "group seconds": add_up("prometheus_rule_group_duration_seconds_sum"),
         "groups": add_up("prometheus_rule_group_duration_seconds_count"),
         "missed evaluations": count_missed_evaluations(system),
@@ -92,17 +160,22 @@ def read_counters(system: System) -> dict[str, float]:
     }
 
 
-def measure(system: System, crowd: Sequence[GrafanaViewer], node: GrafanaViewer, seconds: int) -> dict[str, float]:
-    before = read_counters(system)
+def measure(subject: Subject, crowd: Sequence[GrafanaViewer], node: GrafanaViewer, seconds: int) -> dict[str, float]:
+    system, hub, _ = subject
+    probed = [*system.urls.values(), *([hub.querier.url] if hub else [])]
+    before = read_counters(subject)
     end = time.time() + seconds
-    # In this process, the viewers would also wait while a target's page is rendered.
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
-        node, *crowd = process.submit(watch_together, [node, *crowd], seconds // REFRESH_SECONDS - 1).result()
+    # In this process, the viewers and probes would also wait while a target's page is rendered.
+    with ProcessPoolExecutor(2, multiprocessing.get_context("spawn")) as processes:
+        probing = processes.submit(probe, probed, seconds - PROBE_PAUSE_SECONDS)
+        node, *crowd = processes.submit(watch_together, [node, *crowd], seconds // REFRESH_SECONDS - 1).result()
+        failed_probes = probing.result()
     time.sleep(max(0, end - time.time()))
-    grown = {name: value - before[name] for name, value in read_counters(system).items()}
+    grown = {name: value - before[name] for name, value in read_counters(subject).items()}
+    grown["failed probes"] = len(failed_probes)
     errors = [error for viewer in [node, *crowd] for error in viewer.errors]
-    if errors:
-        print(f"{system.name}, first failure: {errors[0]}", file=sys.stderr)
+    for failure in errors[:1] + failed_probes[:1]:
+        print(f"{system.name}, first failure: {failure}", file=sys.stderr)
     openings = [viewer.opening_seconds() for viewer in crowd]
     return {
         f"saw all in {OPENING_SECONDS_MAX} s": sum(opening <= OPENING_SECONDS_MAX for opening in openings),
@@ -114,20 +187,42 @@ def measure(system: System, crowd: Sequence[GrafanaViewer], node: GrafanaViewer,
     } | {name: round(grown[name]) for name in FAULTS}
 
 
-def report(system: System, args: argparse.Namespace, files: Files, variables: Mapping[str, str]) -> bool:
+def report(subject: Subject, args: argparse.Namespace, files: Files) -> bool:
     """Prints a row for each crowd; returns whether none caused a fault."""
-    crowds = [Crowd("nobody", 0, {}), *(Crowd(f"{count} with max_age", count, SHARING) for count in args.viewers)]
-    crowds += [Crowd("20 without it", 20, {}), Crowd("20 with different queries", 20, {}, has_equal_queries=False)]
+    system, hub, variables = subject
     panels = suites.panels(files, variables, "k8s-resources-cluster")
-    rows = []
-    for crowd in crowds:
+    rows: list[dict[str, float]] = []
+
+    def add_row(crowd: Crowd, server: str, panels: Sequence[Query], basis: float | None = None) -> float:
+        """Returns the viewers' processor seconds, and prints them also as a multiple of `basis`."""
         node = GrafanaViewer(system.url, suites.panels(files, variables, "nodes"), {}, REFRESH_SECONDS / 4)
-        row = measure(system, crowd.make_viewers(system.url, panels), node, args.seconds)
+        row = measure(subject, crowd.make_viewers(server, panels), node, args.seconds)
         rows.append(row)
-        row["viewers' processor seconds"] = row["processor seconds"] - rows[0]["processor seconds"]
+        used = row["processor seconds"] - rows[0]["processor seconds"]
         if len(rows) == 1:
-            print_head(system.name, *row)
-        print_row(crowd.title, *row.values())
+            print_head(system.name, *row, "viewers' processor seconds", "against the first row of its kind")
+        print_row(crowd.title, *row.values(), used, used / basis if basis else "")
+        return used
+
+    add_row(Crowd("nobody", 0, {}), system.url, panels)
+    if "max_age" in args.crowds:
+        first, *others = (Crowd(f"{count} with max_age", count, SHARING) for count in args.viewers)
+        basis = add_row(first, system.url, panels)
+        for crowd in others:
+            add_row(crowd, system.url, panels, basis)
+    if "exact" in args.crowds:
+        add_row(Crowd("20 without it", 20, {}), system.url, panels)
+        add_row(Crowd("20 with different queries", 20, {}, has_equal_queries=False), system.url, panels)
+    if hub:
+        # A panel that names one cluster does not miss the other.
+        panels = [
+            dataclasses.replace(one, expression=one.expression.replace('cluster="prod"', 'cluster=~".+"')) for one in panels
+        ]
+        hub.querier.wait("complete answers", lambda: not hub.is_partial(panels[0]))
+        basis = add_row(Crowd("20 through a hub", 20, HUB_SHARING), hub.querier.url, panels)
+        hub.other.stop()
+        hub.querier.wait("partial answers", lambda: hub.is_partial(panels[0]))
+        add_row(Crowd("20 while a cluster is away", 20, HUB_SHARING), hub.querier.url, panels, basis)
     return not any(row[name] for row in rows for name in FAULTS)
 
 
@@ -136,6 +231,7 @@ def main() -> None:
     parser.add_argument("manifests", help="that directory of kube-prometheus")
     parser.add_argument("--systems", nargs="+", choices=["prometheus", *LAYOUTS], default=["cluster"], help="by default cluster")
     parser.add_argument("--scale", type=float, default=5, help="multiplies 20 nodes and their 30,000 series")
+    parser.add_argument("--crowds", nargs="+", choices=KINDS, default=KINDS, help="the kinds of rows; by default all")
     parser.add_argument("--viewers", type=int, nargs="+", default=[1, 20, 100], help="the crowds with max_age")
     parser.add_argument("--seconds", type=int, default=180, help="of each row; with 180, the same rules run in each")
     parser.set_defaults(scrapers=2, shards=3)
@@ -146,11 +242,10 @@ def main() -> None:
     disturbed = []
     for name in args.systems:
         with Lab(args.port) as lab:
-            system, variables = start_with_history(lab, name, args, files)
-            if not report(system, args, files, variables) and name in LAYOUTS:
+            if not report(start_with_history(lab, name, args, files), args, files) and name in LAYOUTS:
                 disturbed.append(name)
     if disturbed:
-        sys.exit(f"rules, heartbeats or leaders were disturbed in: {', '.join(disturbed)}")
+        sys.exit(f"rules, probes, heartbeats or leaders were disturbed in: {', '.join(disturbed)}")
 
 
 if __name__ == "__main__":

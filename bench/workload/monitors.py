@@ -2,7 +2,7 @@
 
 import argparse
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from harness import systems
@@ -21,12 +21,13 @@ class Job(NamedTuple):
     targets: Targets
     rule_groups: Sequence[object] = ()
     window_ms: int = 2 * HOUR
+    external_labels: Mapping[str, str] = {}
 
     def make_config(self, system: System) -> dict[str, object]:
         """Writes a system's rules.yml, and returns its prometheus.yml."""
         rule_files = [str(system.file("rules.yml", {"groups": self.rule_groups}))]
-        rules = {"global": {"evaluation_interval": f"{RULE_INTERVAL_SECONDS}s"}, "rule_files": rule_files}
-        return self.targets.make_config() | rules
+        settings = {"evaluation_interval": f"{RULE_INTERVAL_SECONDS}s", "external_labels": dict(self.external_labels)}
+        return self.targets.make_config() | {"global": settings, "rule_files": rule_files}
 
 
 def add_system_flags(parser: argparse.ArgumentParser, default: list[str]) -> None:
