@@ -64,6 +64,12 @@ async fn only_large_queries_of_people_move_to_their_lane() {
     let crowd = ["true", "false"].repeat(4).into_iter().map(|pushdown| check("sum(pods)", pushdown, "2100"));
     assert_eq!(join_all(crowd).await, vec![Ok(()); 8]);
     assert!(api.own_metric(LARGE_READS).await >= 8);
+    let (_, metrics) = api.get("/metrics").await.expect("an answer");
+    for pool in ["rules", "people"] {
+        let name = format!("norn_work_pool_wait_seconds_count{{pool=\"{pool}\"}} ");
+        let turns = metrics.lines().find_map(|line| line.strip_prefix(&name));
+        assert!(turns.is_some_and(|turns| turns != "0"), "the pool of {pool} gave {turns:?} turns");
+    }
     let costs = api.data("/api/v1/status/top_queries", &[("by", "origin")]).await.expect("a list");
     assert!(
         costs[0]["origin"]["ruleGroup"].as_str().is_some_and(|group| group.ends_with("rules.yml;all")),
