@@ -1,6 +1,6 @@
 //! Plans merges: a pure function of the catalogue.
 //!
-//! 1. Blocks of a shard that overlap in time and series are merged first.
+//! 1. Blocks of a shard that overlap in time and series are merged first, unless they are tiny late blocks that wait (`tiny_late`).
 //! 2. Aligned windows of 4, 12 and 168 block durations (8h, 1d and 14d for 2h) whose blocks are all published are
 //!    merged, largest first, so that a backlog is merged once and not level by level. If earlier merges were split by
 //!    series, each part is merged with the parts of other times that share series with it.
@@ -11,12 +11,15 @@
 //! Blocks of different shards are never merged: the boundary between head and blocks, and the pushdown of queries, are
 //! per shard. Blocks in a job are skipped, as are damaged ones; the latter do not delay the others of their window.
 
+mod tiny_late;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use block::SplitLimits;
 use cluster::{BlockEntry, BlockState, Catalogue, JobOrder, job};
 use model::{BlockId, BlockMeta, BlockRange, ShardId, TimestampMs};
 
+use self::tiny_late::{LateWait, disturbs};
 use super::RetentionRules;
 use super::retention::size_bytes;
 
@@ -54,6 +57,7 @@ pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
         kinds.entry((entry.meta.shard, entry.meta.resolution_ms)).or_default().push(&entry.meta);
     }
     let too_large = &find_large_windows(catalogue, rules);
+    let late_wait = &LateWait::new(catalogue, rules);
     let mut found = Vec::new();
     for ((shard, resolution_ms), blocks) in kinds {
         // A window of intervals is complete if there are intervals until its end and nothing in it is still to be downsampled.
@@ -62,7 +66,8 @@ pub fn merges(catalogue: &Catalogue, rules: MergeRules) -> Vec<JobOrder> {
         let retention_ms = rules.retention.for_resolution(resolution_ms);
         let taken = busy.clone();
         found.extend(
-            MergePlanner { catalogue, rules, retention_ms, too_large, until_ms, taken, blocks }.plan(),
+            MergePlanner { catalogue, rules, retention_ms, too_large, late_wait, until_ms, taken, blocks }
+                .plan(),
         );
     }
     found.sort_by_key(|merge| (!merge.overlap, usize::MAX - merge.order.inputs.len(), merge.start_ms));
@@ -102,6 +107,7 @@ struct MergePlanner<'a> {
     retention_ms: Option<i64>,
     /// The resolutions and windows that hold too much of the size limit to be merged.
     too_large: &'a BTreeSet<(i64, BlockRange)>,
+    late_wait: &'a LateWait<'a>,
     /// End of the shard's newest block of the resolution.
     until_ms: TimestampMs,
     /// Blocks in a job, or in an earlier merge of this plan.
@@ -114,7 +120,9 @@ impl<'a> MergePlanner<'a> {
     fn plan(mut self) -> Vec<PlannedMerge> {
         self.blocks.sort_by_key(|meta| (meta.range, meta.id));
         let mut merges = Vec::new();
-        for group in overlapping(&self.blocks) {
+        let (waiting, due): (Vec<_>, Vec<_>) =
+            overlapping(&self.blocks).into_iter().partition(|group| self.late_wait.applies_to(group));
+        for group in due {
             let level = group.iter().map(|meta| meta.level).max().unwrap_or_default().max(1);
             // The rest is merged later with the output.
             let mut count = group.len().min(job::JOB_INPUTS_MAX);
@@ -131,7 +139,9 @@ impl<'a> MergePlanner<'a> {
                 continue;
             }
             for group in self.windows(length_ms) {
-                merges.extend(self.merge(&group, level, false));
+                if !waiting.iter().any(|waiting| disturbs(&group, waiting)) {
+                    merges.extend(self.merge(&group, level, false));
+                }
             }
         }
         merges

@@ -343,3 +343,76 @@ fn a_window_above_a_tenth_of_the_size_limit_is_not_merged() {
         assert_eq!(orders.iter().map(|order| order.level).collect::<Vec<_>>(), expected, "{limit_bytes}");
     }
 }
+
+/// Publishes a block of shard 1 with a million samples.
+fn publish_large(state: &mut ControlState, start_ms: i64, end_ms: i64) {
+    let meta = BlockMeta {
+        shard: ShardId(1),
+        samples: 1_000_000,
+        ..block((end_ms as u128) << 80, start_ms, end_ms)
+    };
+    assert_eq!(state.apply(ControlCommand::PublishBlock { meta: Box::new(meta) }), ControlResponse::Done);
+}
+
+/// Publishes late samples of shard 1 for the window from `start_ms`.
+fn publish_late(state: &mut ControlState, cut_ms: i64, start_ms: i64, samples: u64) {
+    let meta = BlockMeta {
+        shard: ShardId(1),
+        samples,
+        ..block((cut_ms as u128) << 80 | 1, start_ms, start_ms + 10)
+    };
+    let command = ControlCommand::PublishLateBlock { meta: Box::new(meta), cut_at_ms: TimestampMs(cut_ms) };
+    assert_eq!(state.apply(command), ControlResponse::Done);
+}
+
+/// Returns a state with one block for the first day, and two tiny late blocks within its first window of four.
+fn day_with_late_blocks() -> ControlState {
+    let mut state = empty_state();
+    publish_large(&mut state, 0, 120);
+    publish_late(&mut state, 125, 0, 1);
+    publish_late(&mut state, 126, 10, 1);
+    state
+}
+
+fn count_inputs(state: &ControlState, rules: MergeRules) -> Vec<usize> {
+    merges(&state.catalogue, rules).iter().map(|order| order.inputs.len()).collect()
+}
+
+#[test]
+fn tiny_late_blocks_wait_for_a_day_or_a_tenth_of_the_retention() {
+    let mut state = day_with_late_blocks();
+    assert_eq!(count_inputs(&state, RULES), [0; 0], "nor are they merged with each other");
+    publish_large(&mut state, 120, 240);
+    assert_eq!(count_inputs(&state, RULES), [0; 0]);
+    let short = MergeRules { retention: RetentionRules::from_time(Some(1000)), ..RULES };
+    assert_eq!(count_inputs(&state, short), [3]);
+    publish_large(&mut state, 240, 250);
+    assert_eq!(count_inputs(&state, RULES), [3]);
+}
+
+#[test]
+fn late_blocks_do_not_wait_once_they_are_many_or_large() {
+    let mut state = day_with_late_blocks();
+    for count in 3..=tiny_late::WAITING_BLOCKS_MAX {
+        assert_eq!(count_inputs(&state, RULES), [0; 0], "before block {count}");
+        publish_late(&mut state, 130 + count as i64, 0, 1);
+    }
+    assert_eq!(count_inputs(&state, RULES), [tiny_late::WAITING_BLOCKS_MAX + 1]);
+
+    let mut state = day_with_late_blocks();
+    publish_late(&mut state, 130, 50, 9_998);
+    assert_eq!(count_inputs(&state, RULES), [0; 0]);
+    publish_late(&mut state, 131, 50, 1);
+    assert_eq!(count_inputs(&state, RULES), [5]);
+}
+
+#[test]
+fn the_merge_of_a_window_takes_waiting_blocks_along() {
+    let mut state = empty_state();
+    publish_large(&mut state, 0, 10);
+    publish_late(&mut state, 15, 0, 1);
+    publish_large(&mut state, 10, 30);
+    assert_eq!(count_inputs(&state, RULES), [0; 0]);
+    publish_large(&mut state, 30, 40);
+    assert_eq!(count_inputs(&state, RULES), [4]);
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{BlockId, BlockRange, ShardId, SortRange};
+use crate::{BlockId, BlockRange, ShardId, SortRange, TimestampMs};
 
 /// One of a block's objects in the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +52,14 @@ pub struct BlockMeta {
     pub series_object: ObjectMeta,
     /// Object with encoded samples (`chunks.parquet`).
     pub chunks_object: ObjectMeta,
+}
+
+impl BlockMeta {
+    /// Returns when a block of late samples was cut; `None` for other blocks. Only its name begins with a time after its range.
+    pub fn late_cut_ms(&self) -> Option<TimestampMs> {
+        let named_ms = TimestampMs((self.id.0 >> 80) as i64);
+        (self.parents.is_empty() && named_ms > self.range.end).then_some(named_ms)
+    }
 }
 
 fn is_raw(resolution_ms: &i64) -> bool {

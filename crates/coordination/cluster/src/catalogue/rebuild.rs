@@ -33,13 +33,10 @@ impl Catalogue {
             let replaced: Vec<BlockId> = meta.parents.iter().copied().filter(is_replaced).collect();
             catalogue.tombstone(&replaced, at_ms, &format!("merged into block {}", meta.id), 0);
         }
-        // Imported and late samples may have come after the intervals of their time. Only a late head's block is named after a
-        // time beyond its end.
-        let is_of_late_head =
-            |meta: &BlockMeta| meta.parents.is_empty() && (meta.id.0 >> 80) as i64 > meta.range.end.0;
-        let late = catalogue
-            .active()
-            .filter(|meta| (meta.cut_index == 0 || is_of_late_head(meta)) && catalogue.has_coarser(meta));
+        // Imported and late samples may have come after the intervals of their time.
+        let late = catalogue.active().filter(|meta| {
+            (meta.cut_index == 0 || meta.late_cut_ms().is_some()) && catalogue.has_coarser(meta)
+        });
         let late: Vec<BlockId> = late.map(|meta| meta.id).collect();
         catalogue.set_late(&late, true);
         catalogue
