@@ -358,6 +358,9 @@ impl IngestService {
             // A writer shows the first reason that concerns a series, and these are the more specific ones.
             refusals = reasons.into_iter().chain(refusals).take(LIMIT_REFUSALS_MAX).collect();
         }
+        if self.feed.state().level < ClusterLevel::OUTCOME_DETAILS && outcome.remove_details() {
+            bytes = outcome.encode();
+        }
         self.metrics.count_stored(&outcome);
         if !batch.is_joined {
             self.metrics.count_refused(&outcome);

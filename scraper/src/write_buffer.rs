@@ -15,12 +15,12 @@ use model::{ErrorKind, LabelSet, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use proto::error::row_of;
 use session::{ClusterSession, LossLog};
-use storage::{AppendOutcome, LimitRefusal, StorageError, WRITE_TICK, time_to_write_tick};
+use storage::{AppendOutcome, LimitRefusal, SampleRefusal, StorageError, WRITE_TICK, time_to_write_tick};
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use writer::{AppendData, ShardAppend, ShardWriter, find_refusal_example};
+use writer::{AppendData, ShardAppend, ShardWriter};
 
 use crate::metrics::{DropReason, ScraperMetrics};
 use crate::shard_queues::{ShardQueues, WaitingPart, parts_of};
@@ -203,7 +203,7 @@ impl WriteBuffer {
     fn note_appended(&self, batch: &[WaitingPart], outcome: AppendOutcome) {
         self.metrics.count_outcome(&outcome);
         for (reason, samples) in outcome.refusals() {
-            self.log_lost(reason, samples, || describe_refusal(batch, &outcome, reason));
+            self.log_lost(reason.as_str(), samples, || describe_refusal(batch, &outcome, reason));
         }
         for part in batch {
             self.metrics.waiting_samples.dec_by(part.samples() as i64);
@@ -232,23 +232,11 @@ impl WriteBuffer {
     }
 }
 
-/// Returns an example of the samples of a batch that were refused for one reason.
-fn describe_refusal(batch: &[WaitingPart], outcome: &AppendOutcome, reason: &str) -> String {
-    if let Some(example) = find_refusal_example(outcome, reason) {
+/// Returns an example of the samples of a batch that were refused for one reason. Below cluster level 9, the shard may have named none.
+fn describe_refusal(batch: &[WaitingPart], outcome: &AppendOutcome, reason: SampleRefusal) -> String {
+    let limit = outcome.limit_reason().filter(|_| reason == SampleRefusal::OverLimit);
+    if let Some(example) = outcome.example(reason).or(limit) {
         return example.to_owned();
-    }
-    let samples = batch.iter().flat_map(|part| &part.part.data.samples);
-    let extreme = match reason {
-        "too_new" => samples.max_by_key(|sample| sample.time_ms).map(|sample| ("newest", sample)),
-        "too_old" => samples.min_by_key(|sample| sample.time_ms).map(|sample| ("oldest", sample)),
-        _ => None,
-    };
-    if let Some((which, sample)) = extreme {
-        return format!(
-            "the {which} of its batch: series {}, timestamp {}",
-            sample.series.labels(),
-            sample.time_ms
-        );
     }
     let urls: Vec<String> = batch.iter().map(|part| part.report.status().target.url.to_string()).collect();
     format!("a series of one of these targets: {}", urls.join(", "))
@@ -285,24 +273,20 @@ mod tests {
         let target =
             list("scrape_configs: [{job_name: j, static_configs: [{targets: ['t:1']}]}]").targets.remove(0);
         let report = Arc::new(ScrapeReport::new(Arc::new(TargetStatus::new(target))));
-        let samples = [("usual", 5), ("late", 1), ("early", 9)].map(|(name, time_ms)| {
-            let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", name)]));
-            HandleSample::float(series, TimestampMs(time_ms), 0.0)
-        });
-        let data = AppendData { samples: samples.into(), ..AppendData::default() };
+        let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", "usual")]));
+        let samples = vec![HandleSample::float(series, TimestampMs(5), 0.0)];
+        let data = AppendData { samples, ..AppendData::default() };
         let part = parts_of(&ShardMap::even(vec![vec![NodeId(1)]]), data).remove(0);
         let batch = [WaitingPart { part, scraped: Instant::now(), due: Instant::now(), report }];
-        let first_refusal = Some("out of order sample: series usual, timestamp 5".to_owned());
-        let outcome = AppendOutcome { first_refusal, over_limit: 1, ..AppendOutcome::default() };
+        let examples = vec![(SampleRefusal::OutOfOrder, "series usual".to_owned())];
+        let outcome = AppendOutcome { examples, over_limit: 1, ..AppendOutcome::default() };
         for (reason, words) in [
-            ("out_of_order", "usual"),
-            ("too_old", "late"),
-            ("too_new", "early"),
-            ("over_limit", "a limit of series"),
-            ("conflicting", "http://t:1/metrics"),
+            (SampleRefusal::OutOfOrder, "usual"),
+            (SampleRefusal::OverLimit, "a limit of series"),
+            (SampleRefusal::Conflicting, "http://t:1/metrics"),
         ] {
             let example = describe_refusal(&batch, &outcome, reason);
-            assert!(example.contains(words), "{reason}: {example}");
+            assert!(example.contains(words), "{reason:?}: {example}");
         }
     }
 }

@@ -184,7 +184,7 @@ async fn write_sample(
             }
             Ok(outcome) => {
                 if outcome.conflicting > 0 {
-                    let reason = outcome.first_refusal.unwrap_or_default();
+                    let reason = outcome.first_refusal().unwrap_or_default().to_owned();
                     environment.violations.record("a sample is stored as it was written", &reason);
                 }
                 return false;

@@ -87,3 +87,27 @@ async fn exemplars_are_kept_and_found() {
     assert!(status["headStats"]["numSeries"].as_u64() > Some(5), "{status}");
     assert_eq!(status["labelValueCountByLabelName"][0]["name"], "__name__", "{status}");
 }
+
+#[tokio::test]
+async fn dropped_exemplars_do_not_count_as_written() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
+    // Remote write 2.0 by hand: every field is shorter than 128 bytes, and every time is below 128 ms.
+    let field = |number: u8, bytes: &[u8]| [&[number << 3 | 2, bytes.len() as u8][..], bytes].concat();
+    let exemplar = |time_ms: u8| field(4, &[3 << 3, time_ms]);
+    let mut sample = vec![2 << 3];
+    model::varint::push_unsigned(&mut sample, now_ms() as u64);
+    let known = [field(1, &[1, 2]), field(2, &sample), exemplar(10), exemplar(20), exemplar(15)];
+    let unknown = [field(1, &[1, 3]), exemplar(10)];
+    let symbols = ["", "__name__", "known", "unknown"].map(|symbol| field(4, symbol.as_bytes()));
+    let message = [symbols.concat(), field(5, &known.concat()), field(5, &unknown.concat())].concat();
+    for attempt in ["first", "retry"] {
+        let request = reqwest::Client::new()
+            .post(format!("http://{}/api/v1/write", norn.address))
+            .header("Content-Encoding", "snappy")
+            .header("Content-Type", "application/x-protobuf;proto=io.prometheus.write.v2.Request");
+        let body = snap::raw::Encoder::new().compress_vec(&message).expect("the message is small");
+        let response = request.body(body).send().await.expect("it answers");
+        assert_eq!(response.headers()["x-prometheus-remote-write-exemplars-written"], "2", "{attempt}");
+    }
+}

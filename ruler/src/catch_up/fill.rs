@@ -200,11 +200,8 @@ impl<'a> OutageFiller<'a> {
         match outcome.refused() - outcome.conflicting {
             0 => Ok(()),
             refused => {
-                let reason = outcome
-                    .limit_reason()
-                    .or(outcome.first_refusal.as_deref())
-                    .unwrap_or_default()
-                    .to_owned();
+                let reason =
+                    outcome.limit_reason().or(outcome.first_refusal()).unwrap_or_default().to_owned();
                 Err(RulerError::SeriesRefused { refused, series, reason })
             }
         }

@@ -228,9 +228,9 @@ impl GroupEvaluator {
     fn warn_refused(&self, index: usize, outcome: &AppendOutcome) {
         // Refusals by a limit are logged as the rule's error.
         for (reason, samples) in outcome.refusals().filter(|_| outcome.refused() > outcome.over_limit) {
-            self.log.warn("rule", reason, samples, || {
+            self.log.warn("rule", reason.as_str(), samples, || {
                 let rule = self.group.rules[index].name();
-                let first = outcome.first_refusal.as_deref().unwrap_or_default();
+                let first = outcome.example(reason).or(outcome.first_refusal()).unwrap_or_default();
                 format!("rule {rule} of group {} in {}: {first}", self.group.name, self.group.file)
             });
         }

@@ -54,6 +54,8 @@ impl ClusterLevel {
     pub const DELTAS: Self = Self(4);
     /// Since this level a delta has a hash of its origin, which tells equal deltas of different senders from a retry.
     pub const DELTA_ORIGINS: Self = Self(9);
+    /// Since this level the outcome of a batch counts dropped exemplars, and names a sample for each kind of refusal.
+    pub const OUTCOME_DETAILS: Self = Self(9);
     /// Since this level the external labels and the out-of-order window can change.
     pub const CHANGEABLE_SETTINGS: Self = Self(4);
     /// Since this level a majority of the ingesters changes each of the settings in the control state, whatever the others ask for.

@@ -9,8 +9,8 @@ use crate::BatchError;
 const VERSION: u8 = 2;
 /// The version of an outcome with skipped markers, which only shards at cluster level 5 have.
 const VERSION_MARKERS: u8 = 3;
-/// The version of an outcome with repeated deltas, which only batches of cluster level 9 have.
-const VERSION_DELTAS: u8 = 4;
+/// The version of an outcome with repeated deltas, dropped exemplars or further refusals, which only writers of cluster level 9 get.
+const VERSION_DETAILS: u8 = 4;
 
 /// Why a sample was refused permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -102,6 +102,10 @@ pub struct BatchOutcome {
     pub first_refusal: Option<(u32, RefusalKind)>,
     /// The stored sample that the first refused one conflicts with, if that is why it was refused.
     pub first_existing: Option<ExistingSample>,
+    /// The first refused sample of each other kind.
+    pub further_refusals: Vec<(u32, RefusalKind)>,
+    /// Exemplars that are known not to be stored.
+    pub dropped_exemplars: u64,
 }
 
 impl BatchOutcome {
@@ -113,7 +117,7 @@ impl BatchOutcome {
         self.refuse(position, RefusalKind::Conflicting);
     }
 
-    /// Counts a refused sample at a position of the batch; the first one is remembered.
+    /// Counts a refused sample at a position of the batch; the first one of each kind is remembered.
     pub fn refuse(&mut self, position: u32, kind: RefusalKind) {
         *match kind {
             RefusalKind::Conflicting => &mut self.conflicting,
@@ -125,7 +129,22 @@ impl BatchOutcome {
             | RefusalKind::OverTotal
             | RefusalKind::HeadsFull => &mut self.over_limit,
         } += 1;
-        self.first_refusal.get_or_insert((position, kind));
+        let (_, first_kind) = *self.first_refusal.get_or_insert((position, kind));
+        if kind != first_kind && self.further_refusals.iter().all(|(_, known)| *known != kind) {
+            self.further_refusals.push((position, kind));
+        }
+    }
+
+    /// Removes what writers below cluster level 9 cannot read; returns whether there was any.
+    pub fn remove_details(&mut self) -> bool {
+        let had_details = self.has_details();
+        self.dropped_exemplars = 0;
+        self.further_refusals.clear();
+        had_details
+    }
+
+    fn has_details(&self) -> bool {
+        self.dropped_exemplars > 0 || !self.further_refusals.is_empty()
     }
 
     /// Returns how many samples were refused permanently: sending them again cannot help.
@@ -148,10 +167,13 @@ impl BatchOutcome {
     /// Returns the bytes that [`BatchOutcome::decode`] reads; `docs/formats/batch.md`.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(32 + self.declared_refs.len() * 3 + self.unknown_samples.len() * 2);
-        if self.repeated_deltas > 0 {
-            out.push(VERSION_DELTAS);
+        if self.repeated_deltas > 0 || self.has_details() {
+            out.push(VERSION_DETAILS);
             push_unsigned(&mut out, self.skipped_markers);
             push_unsigned(&mut out, self.repeated_deltas);
+            push_unsigned(&mut out, self.dropped_exemplars);
+            push_unsigned(&mut out, self.further_refusals.len() as u64);
+            self.further_refusals.iter().for_each(|refusal| push_refusal(&mut out, Some(*refusal)));
         } else if self.skipped_markers > 0 {
             out.push(VERSION_MARKERS);
             push_unsigned(&mut out, self.skipped_markers);
@@ -174,10 +196,8 @@ impl BatchOutcome {
             push_signed(&mut out, i64::from(*position) - last);
             last = i64::from(*position);
         }
-        let code = self.first_refusal.and_then(|(_, kind)| REFUSALS.iter().position(|known| *known == kind));
-        out.push(code.map_or(0, |code| code as u8 + 1));
-        if let Some((position, _)) = self.first_refusal {
-            push_unsigned(&mut out, u64::from(position));
+        push_refusal(&mut out, self.first_refusal);
+        if self.first_refusal.is_some() {
             match self.first_existing {
                 None => out.push(0),
                 Some(ExistingSample::Float(float)) => {
@@ -196,10 +216,12 @@ impl BatchOutcome {
     /// [`BatchError`] with the location when the bytes are not an outcome.
     pub fn decode(bytes: &[u8]) -> Result<Self, BatchError> {
         let mut cursor = ByteCursor::new(bytes);
-        let (skipped_markers, repeated_deltas) = match cursor.byte()? {
-            VERSION => (0, 0),
-            VERSION_MARKERS => (cursor.unsigned()?, 0),
-            VERSION_DELTAS => (cursor.unsigned()?, cursor.unsigned()?),
+        let (skipped_markers, repeated_deltas, dropped_exemplars, further_refusals) = match cursor.byte()? {
+            VERSION => (0, 0, 0, Vec::new()),
+            VERSION_MARKERS => (cursor.unsigned()?, 0, 0, Vec::new()),
+            VERSION_DETAILS => {
+                (cursor.unsigned()?, cursor.unsigned()?, cursor.unsigned()?, read_refusals(&mut cursor)?)
+            }
             version => return Err(BatchError::UnknownVersion { version }),
         };
         let mut counts = [0; 7];
@@ -209,15 +231,7 @@ impl BatchOutcome {
         let [accepted, duplicate, conflicting, out_of_order, too_old, too_new, over_limit] = counts;
         let declared_refs = read_refs(&mut cursor)?;
         let unknown_samples = read_positions(&mut cursor)?;
-        let first_refusal = match usize::from(cursor.byte()?) {
-            0 => None,
-            code => {
-                let kind = REFUSALS.get(code - 1).copied();
-                let kind = kind.ok_or_else(|| cursor.malformed("the kind of a refusal is unknown"))?;
-                let position = u32::try_from(cursor.unsigned()?);
-                Some((position.map_err(|_| cursor.malformed("a position is out of range"))?, kind))
-            }
-        };
+        let first_refusal = read_refusal(&mut cursor)?;
         let first_existing = match first_refusal.map(|_| cursor.byte()).transpose()? {
             None | Some(0) => None,
             Some(EXISTING_FLOAT) => Some(ExistingSample::Float(f64::from_bits(cursor.word()?))),
@@ -239,8 +253,35 @@ impl BatchOutcome {
             unknown_samples,
             first_refusal,
             first_existing,
+            further_refusals,
+            dropped_exemplars,
         })
     }
+}
+
+fn push_refusal(out: &mut Vec<u8>, refusal: Option<(u32, RefusalKind)>) {
+    let code = refusal.and_then(|(_, kind)| REFUSALS.iter().position(|known| *known == kind));
+    out.push(code.map_or(0, |code| code as u8 + 1));
+    if let Some((position, _)) = refusal {
+        push_unsigned(out, u64::from(position));
+    }
+}
+
+fn read_refusal(cursor: &mut ByteCursor<'_>) -> Result<Option<(u32, RefusalKind)>, BatchError> {
+    let Some(index) = usize::from(cursor.byte()?).checked_sub(1) else { return Ok(None) };
+    let kind = REFUSALS.get(index).copied();
+    let kind = kind.ok_or_else(|| cursor.malformed("the kind of a refusal is unknown"))?;
+    let position = u32::try_from(cursor.unsigned()?);
+    Ok(Some((position.map_err(|_| cursor.malformed("a position is out of range"))?, kind)))
+}
+
+fn read_refusals(cursor: &mut ByteCursor<'_>) -> Result<Vec<(u32, RefusalKind)>, BatchError> {
+    let mut refusals = Vec::new();
+    for _ in 0..cursor.count(2)? {
+        let refusal = read_refusal(cursor)?;
+        refusals.push(refusal.ok_or_else(|| cursor.malformed("a further refusal has no kind"))?);
+    }
+    Ok(refusals)
 }
 
 fn read_refs(cursor: &mut ByteCursor<'_>) -> Result<Vec<Option<SeriesRef>>, BatchError> {

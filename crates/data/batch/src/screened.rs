@@ -18,6 +18,8 @@ pub struct ScreenedBatch {
     positions: Vec<u32>,
     /// The original positions of the others.
     refusals: Vec<(u32, RefusalKind)>,
+    /// The exemplars of refused series.
+    dropped_exemplars: u64,
 }
 
 impl ScreenedBatch {
@@ -65,8 +67,12 @@ impl ScreenedBatch {
                 builder.widen_last_like(wide);
             }
         }
-        for of in batch.exemplars().iter().filter(|of| !refused_series.contains(&of.series)) {
-            builder.push_exemplar(&of.series, &of.exemplar);
+        for of in batch.exemplars() {
+            if refused_series.contains(&of.series) {
+                screened.dropped_exemplars += 1;
+            } else {
+                builder.push_exemplar(&of.series, &of.exemplar);
+            }
         }
         batch.metadata().iter().for_each(|entry| builder.push_metadata(entry));
         (if batch.is_reservation() { builder.finish_reservation() } else { builder.finish() }, screened)
@@ -83,14 +89,15 @@ impl ScreenedBatch {
     pub fn restore(&self, outcome: &mut BatchOutcome) {
         let refs = std::mem::take(&mut outcome.declared_refs);
         outcome.declared_refs = self.indexes.iter().map(|index| *refs.get((*index)? as usize)?).collect();
-        let first_position = outcome.first_refusal.as_mut().map(|(position, _)| position);
-        for position in outcome.unknown_samples.iter_mut().chain(first_position) {
+        outcome.dropped_exemplars += self.dropped_exemplars;
+        let refusals = outcome.first_refusal.iter_mut().chain(&mut outcome.further_refusals);
+        for position in outcome.unknown_samples.iter_mut().chain(refusals.map(|(position, _)| position)) {
             *position = self.positions[*position as usize];
         }
         let is_earlier =
             |(own, _): &(u32, RefusalKind)| outcome.first_refusal.is_some_and(|(first, _)| *own < first);
         if self.refusals.first().is_some_and(is_earlier) {
-            outcome.first_refusal = None;
+            outcome.further_refusals.extend(outcome.first_refusal.take());
             outcome.first_existing = None;
         }
         self.refusals.iter().for_each(|(position, kind)| outcome.refuse(*position, *kind));
@@ -149,6 +156,8 @@ mod tests {
             declared_refs: vec![None, Some(SeriesRef(9))],
             unknown_samples: vec![3],
             first_refusal: Some((0, RefusalKind::OverLimit)),
+            further_refusals: vec![(1, RefusalKind::TooOld), (2, RefusalKind::HeadsFull)],
+            dropped_exemplars: 1,
             ..BatchOutcome::default()
         };
         assert_eq!(outcome, expected);

@@ -164,6 +164,8 @@ fn outcome() -> impl Strategy<Value = BatchOutcome> {
             unknown_samples,
             first_refusal: refusal.map(|(refusal, _)| refusal),
             first_existing: refusal.and_then(|(_, existing)| existing),
+            further_refusals: vec![(counts[3] as u32, RefusalKind::Deleted); counts[2] as usize % 2],
+            dropped_exemplars: counts[0] % 2,
         },
     )
 }
@@ -317,9 +319,12 @@ fn golden_bytes() {
     outcome.refuse(6, RefusalKind::TooNew);
     assert_eq!(outcome.first_refusal, Some((4, RefusalKind::TooOld)));
     assert_eq!(outcome.refused(), 2);
+    outcome.dropped_exemplars = 7;
+    assert_eq!(hex(&outcome.encode()), "040000070104060501000001010003010e00010202060c030400");
+    assert!(outcome.remove_details());
     assert_eq!(hex(&outcome.encode()), "020501000001010003010e00010202060c030400");
     outcome.repeated_deltas = 1;
-    assert_eq!(hex(&outcome.encode()), "0400010501000001010003010e00010202060c030400");
+    assert_eq!(hex(&outcome.encode()), "04000100000501000001010003010e00010202060c030400");
 }
 
 #[test]

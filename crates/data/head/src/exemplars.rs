@@ -18,6 +18,9 @@ use model::{Exemplar, LabelSet, SeriesExemplars, TimeRange};
 use self::queues::OwnerQueues;
 use crate::blocks::SharedBlocks;
 
+/// How many exemplars of a series are compared with one that is out of order, since apply must stay quick.
+const SEARCHED_MAX: usize = 64;
+
 /// Counts of exemplars since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ExemplarStats {
@@ -127,6 +130,29 @@ impl ExemplarStore {
         }
         self.appended += 1;
         self.put(series, exemplar.clone());
+    }
+
+    /// Returns whether an exemplar that was just pushed is known not to be stored. One that may have been stored before is not, since
+    /// senders repeat theirs, and take a drop for a loss.
+    pub(crate) fn has_dropped(&self, series: &LabelSet, exemplar: &Exemplar) -> bool {
+        if !unmarked_exemplar(exemplar).has_short_labels() {
+            return true;
+        }
+        let Some(ends) = self.by_series.get(series) else { return false };
+        let slot = |at: u32| self.ring.entries.get(at as usize);
+        let may_have_evicted = self.ring.entries.len() >= self.max as usize;
+        if slot(ends.newest).is_some_and(|newest| newest.exemplar == *exemplar)
+            || may_have_evicted
+                && slot(ends.oldest).is_some_and(|oldest| exemplar.time_ms <= oldest.exemplar.time_ms)
+        {
+            return false;
+        }
+        let chain = std::iter::successors(slot(ends.oldest), |known| slot(known.next?));
+        let mut searched = chain.take(SEARCHED_MAX);
+        let last = searched.find(|known| {
+            known.exemplar == *exemplar || known.exemplar.time_ms > exemplar.time_ms || known.next.is_none()
+        });
+        last.is_some_and(|known| known.exemplar != *exemplar)
     }
 
     fn put(&mut self, series: &LabelSet, exemplar: Exemplar) {
@@ -271,6 +297,30 @@ mod tests {
         };
         let found = series.into_iter().filter_map(|labels| ring.for_series(labels, range));
         found.map(|found| one(&found)).collect::<Vec<_>>().join("; ")
+    }
+
+    #[test]
+    fn a_repeated_exemplar_does_not_count_as_dropped() {
+        let mut ring = ExemplarStore::new(3);
+        let up = series("up");
+        let long = "x".repeat(121);
+        for (trace, time_ms, is_dropped) in [
+            ("a", 10, false),
+            ("a", 20, false),
+            ("a", 10, false),
+            ("a", 15, true),
+            ("a", 5, true),
+            (long.as_str(), 30, true),
+            ("a", 30, false),
+            ("a", 40, false),
+            // It was evicted.
+            ("a", 10, false),
+            ("a", 35, true),
+        ] {
+            let exemplar = exemplar(trace, 1.0, time_ms);
+            ring.push(&up, &exemplar);
+            assert_eq!(ring.has_dropped(&up, &exemplar), is_dropped, "{trace} at {time_ms}");
+        }
     }
 
     #[test]

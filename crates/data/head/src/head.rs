@@ -132,7 +132,7 @@ impl Head {
             RwLockWriteGuard::bump(&mut state);
         }
         // After the samples: an exemplar's series may be new in this batch.
-        state.take_exemplars(batch, &omitted);
+        outcome.dropped_exemplars = state.take_exemplars(batch, &omitted);
         outcome
     }
 

@@ -153,17 +153,22 @@ impl HeadState {
         (outcome, omitted)
     }
 
-    /// Stores a batch's exemplars of known and of late series.
-    pub(crate) fn take_exemplars(&mut self, batch: &AppendBatch, omitted: &OmittedSeries) {
+    /// Stores a batch's exemplars of known and of late series. Returns how many were dropped.
+    pub(crate) fn take_exemplars(&mut self, batch: &AppendBatch, omitted: &OmittedSeries) -> u64 {
         if batch.exemplars().is_empty() {
-            return;
+            return 0;
         }
         let late: HashSet<&LabelSet> = omitted.late_series().collect();
+        let mut dropped = 0;
         for BatchExemplar { series, exemplar } in batch.exemplars() {
             if self.find(series.stable_hash(), series).is_some() || late.contains(series) {
                 self.exemplars.push(series, exemplar);
+                dropped += u64::from(self.exemplars.has_dropped(series, exemplar));
+            } else {
+                dropped += 1;
             }
         }
+        dropped
     }
 
     /// Returns the ref of a label set; adds the series if it is new and no limit refuses it.

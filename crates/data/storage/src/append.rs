@@ -103,12 +103,43 @@ pub struct AppendOutcome {
     pub over_limit: u64,
     /// Why series were refused by limits, once for each value of the limited label; [`LIMIT_REFUSALS_MAX`] at most.
     pub limit_refusals: Vec<LimitRefusal>,
-    /// The first refusal as a message that names the series and the timestamp.
-    pub first_refusal: Option<String>,
+    /// For each reason, a message that names a refused series and the timestamp; the first refusal comes first. Below cluster level 9,
+    /// a shard names only that one.
+    pub examples: Vec<(SampleRefusal, String)>,
+    /// Exemplars that are known not to be stored; 0 below cluster level 9.
+    pub dropped_exemplars: u64,
     /// Series, not samples, whose labels cannot be stored. Their samples are in no other count.
     pub invalid_series: u64,
     /// Why the first invalid series cannot be stored.
     pub first_invalid: Option<String>,
+}
+
+/// Why a shard refuses a sample for good, by the counts of an [`AppendOutcome`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SampleRefusal {
+    /// See [`AppendOutcome::out_of_order`].
+    OutOfOrder,
+    /// See [`AppendOutcome::too_old`].
+    TooOld,
+    /// See [`AppendOutcome::too_new`].
+    TooNew,
+    /// See [`AppendOutcome::conflicting`].
+    Conflicting,
+    /// See [`AppendOutcome::over_limit`].
+    OverLimit,
+}
+
+impl SampleRefusal {
+    /// Returns the name that metrics and logs use.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::OutOfOrder => "out_of_order",
+            Self::TooOld => "too_old",
+            Self::TooNew => "too_new",
+            Self::Conflicting => "conflicting",
+            Self::OverLimit => "over_limit",
+        }
+    }
 }
 
 impl AppendOutcome {
@@ -117,16 +148,33 @@ impl AppendOutcome {
         self.conflicting + self.out_of_order + self.too_old + self.too_new + self.over_limit
     }
 
-    /// Returns the reasons for which samples were refused, as metrics and logs name them, each with its count.
-    pub fn refusals(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+    /// Returns the reasons for which samples were refused, each with its count.
+    pub fn refusals(&self) -> impl Iterator<Item = (SampleRefusal, u64)> + use<> {
         let counts = [
-            ("out_of_order", self.out_of_order),
-            ("too_old", self.too_old),
-            ("too_new", self.too_new),
-            ("conflicting", self.conflicting),
-            ("over_limit", self.over_limit),
+            (SampleRefusal::OutOfOrder, self.out_of_order),
+            (SampleRefusal::TooOld, self.too_old),
+            (SampleRefusal::TooNew, self.too_new),
+            (SampleRefusal::Conflicting, self.conflicting),
+            (SampleRefusal::OverLimit, self.over_limit),
         ];
         counts.into_iter().filter(|(_, samples)| *samples > 0)
+    }
+
+    /// Returns the message about the first refused sample.
+    pub fn first_refusal(&self) -> Option<&str> {
+        self.examples.first().map(|(_, text)| text.as_str())
+    }
+
+    /// Returns a message about a sample that was refused for a reason, if a shard has named one.
+    pub fn example(&self, reason: SampleRefusal) -> Option<&str> {
+        self.examples.iter().find(|(known, _)| *known == reason).map(|(_, text)| text.as_str())
+    }
+
+    /// Keeps a message about a refused sample, unless its reason has one.
+    pub fn add_example(&mut self, reason: SampleRefusal, text: String) {
+        if self.example(reason).is_none() {
+            self.examples.push((reason, text));
+        }
     }
 
     /// Returns why a limit on series refused samples, the first reason of several; `None` if no limit did.
@@ -135,7 +183,7 @@ impl AppendOutcome {
         (self.over_limit > 0).then_some(reason.unwrap_or("a limit of series is reached"))
     }
 
-    /// Adds another outcome's counts; keeps the earlier first refusal.
+    /// Adds another outcome's counts; keeps the earlier examples.
     pub fn merge(&mut self, other: Self) {
         self.accepted += other.accepted;
         self.duplicate += other.duplicate;
@@ -150,7 +198,10 @@ impl AppendOutcome {
                 self.limit_refusals.push(refusal);
             }
         }
-        self.first_refusal = self.first_refusal.take().or(other.first_refusal);
+        for (reason, text) in other.examples {
+            self.add_example(reason, text);
+        }
+        self.dropped_exemplars += other.dropped_exemplars;
         self.invalid_series += other.invalid_series;
         self.first_invalid = self.first_invalid.take().or(other.first_invalid);
     }

@@ -265,7 +265,7 @@ impl Intake {
         Ok(PushOutcome {
             samples,
             histograms: histogram_count,
-            exemplars: totals.exemplars,
+            exemplars: totals.exemplars.saturating_sub(outcome.dropped_exemplars),
             dropped: 0,
             refusals: refusals::from_append(&outcome, totals.samples + totals.histograms),
             verdict: PushVerdict::Stored,

@@ -9,7 +9,7 @@ use config::norn::HaPairLabels;
 use http::{Request, header};
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
 use model::{ErrorKind, LabelSet, TimeRange, TimeRanges, TimestampMs};
-use storage::{AppendOutcome, Appender, SeriesLabels, StorageError, WriteRequest};
+use storage::{AppendOutcome, Appender, SampleRefusal, SeriesLabels, StorageError, WriteRequest};
 use tower::ServiceExt;
 
 use crate::{
@@ -197,7 +197,7 @@ async fn refused_samples_are_told_and_unsent_ones_asked_again() {
         accepted: 1,
         duplicate: 3,
         out_of_order: 2,
-        first_refusal: Some("out of order sample: series up, timestamp 7".into()),
+        examples: vec![(SampleRefusal::OutOfOrder, "out of order sample: series up, timestamp 7".into())],
         ..AppendOutcome::default()
     };
     let (status, _, text) = post(&Arc::new(Kept { outcome, ..Kept::default() }), &[], body()).await;

@@ -29,7 +29,6 @@ mod successor;
 
 pub use handle::{HandleExemplar, HandleSample, SeriesHandle, WideValue};
 pub use parts::{AppendData, PartSize, ShardPart, divide};
-pub use refusals::find_refusal_example;
 pub use series_end::marker_delay;
 pub use shard_writer::{ShardAppend, ShardWriter, WriterConfig, WriterMetrics};
 pub use shared_text::TextSharing;

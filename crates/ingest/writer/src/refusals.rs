@@ -1,24 +1,21 @@
 //! Explains why samples were refused, in messages for users.
 
 use batch::{BatchOutcome, ExistingSample, RefusalKind};
-use storage::{AppendOutcome, LimitRefusal};
+use storage::{AppendOutcome, LimitRefusal, SampleRefusal};
 
 use crate::handle::HandleSample;
 
 /// How much of a series' labels a message shows: they may have been refused for their size.
 const SERIES_TEXT_BYTES_MAX: usize = 4096;
-const CONFLICTING_TEXT: &str = "duplicate sample for timestamp";
 const OUT_OF_ORDER_TEXT: &str = "out of order sample";
-const TOO_OLD_TEXT: &str = "too old sample";
-const TOO_NEW_TEXT: &str = "out of bounds: timestamp is too far in the future";
 
 /// Returns why a sample was refused, in Prometheus's words if it has some (`storage/interface.go`).
 fn refusal_text(kind: RefusalKind, sample: &HandleSample, existing: Option<ExistingSample>) -> String {
     let text = match kind {
         RefusalKind::Conflicting => return conflict_text(sample, existing),
         RefusalKind::OutOfOrder => OUT_OF_ORDER_TEXT,
-        RefusalKind::TooOld => TOO_OLD_TEXT,
-        RefusalKind::TooNew => TOO_NEW_TEXT,
+        RefusalKind::TooOld => "too old sample",
+        RefusalKind::TooNew => "out of bounds: timestamp is too far in the future",
         RefusalKind::OverLimit => "per-shard series limit reached",
         RefusalKind::OverLabelLimit => "the limit of series for a label's value is reached",
         RefusalKind::OverTotal => "the limit of all series is reached",
@@ -31,7 +28,7 @@ fn refusal_text(kind: RefusalKind, sample: &HandleSample, existing: Option<Exist
 }
 
 fn conflict_text(sample: &HandleSample, existing: Option<ExistingSample>) -> String {
-    let text = CONFLICTING_TEXT;
+    let text = "duplicate sample for timestamp";
     let is_histogram = sample.wide.as_ref().is_some_and(|wide| wide.histogram.is_some());
     // Prometheus does not name the existing value for histograms.
     let existing = match existing.filter(|_| !is_histogram) {
@@ -44,52 +41,27 @@ fn conflict_text(sample: &HandleSample, existing: Option<ExistingSample>) -> Str
     format!("{text} {time_ms}; overrides not allowed: existing {existing}, new value {value}")
 }
 
-/// Returns a message about samples that were refused for one of the [`AppendOutcome::refusals`], if there is one.
-///
-/// A shard describes only the first refusal of a batch, which may have another reason.
-pub fn find_refusal_example<'a>(outcome: &'a AppendOutcome, reason: &str) -> Option<&'a str> {
-    let first = outcome.first_refusal.as_deref()?;
-    let beginnings = [
-        (CONFLICTING_TEXT, "conflicting"),
-        (OUT_OF_ORDER_TEXT, "out_of_order"),
-        (TOO_OLD_TEXT, "too_old"),
-        (TOO_NEW_TEXT, "too_new"),
-    ];
-    let known = beginnings.into_iter().find(|(text, _)| first.starts_with(text));
-    // Each limit has words of its own.
-    if reason == known.map_or("over_limit", |(_, reason)| reason) {
-        return Some(first);
+/// Returns the count of an outcome to which a kind of refusal belongs.
+fn classify(kind: RefusalKind) -> SampleRefusal {
+    match kind {
+        RefusalKind::Conflicting => SampleRefusal::Conflicting,
+        RefusalKind::OutOfOrder | RefusalKind::Deleted => SampleRefusal::OutOfOrder,
+        RefusalKind::TooOld => SampleRefusal::TooOld,
+        RefusalKind::TooNew => SampleRefusal::TooNew,
+        RefusalKind::OverLimit
+        | RefusalKind::OverLabelLimit
+        | RefusalKind::OverTotal
+        | RefusalKind::HeadsFull => SampleRefusal::OverLimit,
     }
-    outcome.limit_reason().filter(|_| reason == "over_limit")
 }
 
-/// Converts the shard's counts to those of the storage port, with the first refusal as text.
+/// Converts the shard's counts to those of the storage port, with an example of each refusal as text.
 pub(crate) fn summarize(
     outcome: &BatchOutcome,
     samples: &[&HandleSample],
     limit_refusals: Vec<LimitRefusal>,
 ) -> AppendOutcome {
-    let refusal = outcome.first_refusal.as_ref().and_then(|(position, kind)| {
-        let sample = samples.get(*position as usize)?;
-        let labels = sample.series.labels();
-        let is_new = matches!(
-            kind,
-            RefusalKind::OverLimit
-                | RefusalKind::OverLabelLimit
-                | RefusalKind::OverTotal
-                | RefusalKind::HeadsFull
-        );
-        let reported = limit_refusals.iter().find(|reported| is_new && reported.concerns(&labels));
-        let text = reported.map_or_else(
-            || refusal_text(*kind, sample, outcome.first_existing),
-            |reported| reported.reason.clone(),
-        );
-        let series = labels.to_string();
-        let shown = &series[..series.floor_char_boundary(SERIES_TEXT_BYTES_MAX)];
-        let rest = if shown.len() < series.len() { "..." } else { "" };
-        Some(format!("{text}: series {shown}{rest}, timestamp {}", sample.time_ms))
-    });
-    AppendOutcome {
+    let mut summary = AppendOutcome {
         accepted: outcome.accepted,
         duplicate: outcome.duplicate + outcome.skipped_markers,
         conflicting: outcome.conflicting,
@@ -97,8 +69,55 @@ pub(crate) fn summarize(
         too_old: outcome.too_old,
         too_new: outcome.too_new,
         over_limit: outcome.over_limit,
+        dropped_exemplars: outcome.dropped_exemplars,
         limit_refusals,
-        first_refusal: refusal,
         ..AppendOutcome::default()
+    };
+    for &(position, kind) in outcome.first_refusal.iter().chain(&outcome.further_refusals) {
+        let Some(sample) = samples.get(position as usize) else { continue };
+        let labels = sample.series.labels();
+        let reason = classify(kind);
+        let mut limits = summary.limit_refusals.iter();
+        let text = match limits.find(|limit| reason == SampleRefusal::OverLimit && limit.concerns(&labels)) {
+            Some(limit) => limit.reason.clone(),
+            None => refusal_text(kind, sample, outcome.first_existing),
+        };
+        let series = labels.to_string();
+        let shown = &series[..series.floor_char_boundary(SERIES_TEXT_BYTES_MAX)];
+        let rest = if shown.len() < series.len() { "..." } else { "" };
+        summary.add_example(reason, format!("{text}: series {shown}{rest}, timestamp {}", sample.time_ms));
+    }
+    summary
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{LabelSet, TimestampMs};
+
+    use super::*;
+    use crate::SeriesHandle;
+
+    #[test]
+    fn each_reason_names_a_series_of_its_own() {
+        let samples = ["a", "b", "c", "d"].map(|name| {
+            let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", name), ("job", "j")]));
+            HandleSample::float(series, TimestampMs(5), 0.0)
+        });
+        let mut outcome = BatchOutcome::default();
+        outcome.refuse(0, RefusalKind::TooNew);
+        outcome.refuse(1, RefusalKind::TooNew);
+        outcome.conflict(2, ExistingSample::Float(1.0));
+        outcome.refuse(3, RefusalKind::Deleted);
+        let summary = summarize(&outcome, &samples.each_ref(), Vec::new());
+        assert_eq!(summary.first_refusal(), summary.example(SampleRefusal::TooNew));
+        assert_eq!(summary.example(SampleRefusal::TooOld), None);
+        for (reason, name) in [
+            (SampleRefusal::TooNew, "a"),
+            (SampleRefusal::Conflicting, "c"),
+            (SampleRefusal::OutOfOrder, "d"),
+        ] {
+            let example = summary.example(reason).expect("each has one");
+            assert!(example.ends_with(&format!("series {name}{{job=\"j\"}}, timestamp 5")), "{example}");
+        }
     }
 }

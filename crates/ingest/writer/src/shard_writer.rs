@@ -289,6 +289,7 @@ impl ShardWriter {
             // Their exemplars arrived before the shard knew the series.
             let series: HashSet<u64> = unknown_samples.iter().map(|sample| sample.series.hash()).collect();
             exemplars.retain(|exemplar| series.contains(&exemplar.series.hash()));
+            total.dropped_exemplars = total.dropped_exemplars.saturating_sub(exemplars.len() as u64);
             samples = unknown_samples;
             metadata.clear();
         }

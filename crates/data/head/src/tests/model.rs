@@ -64,7 +64,9 @@ impl HeadModel {
         known: &KnownRefs,
         actual: &BatchOutcome,
     ) -> BatchOutcome {
-        let mut expected = BatchOutcome::default();
+        // The model has no exemplars.
+        let mut expected =
+            BatchOutcome { dropped_exemplars: actual.dropped_exemplars, ..BatchOutcome::default() };
         let by_ref = |run: &super::support::SampleRun| known.get(&run.series).copied().filter(|_| run.by_ref);
         for run in runs.iter().filter(|run| by_ref(run).is_none()) {
             let position = expected.declared_refs.len();

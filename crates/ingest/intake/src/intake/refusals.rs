@@ -1,6 +1,6 @@
 //! Why pushed samples are not stored: the reasons that metrics and logs name, and the text for the sender.
 
-use storage::AppendOutcome;
+use storage::{AppendOutcome, SampleRefusal};
 
 /// Maximum number of limits reported to one sender, besides that of the first refused sample.
 const LIMITS_REPORTED_MAX: usize = 5;
@@ -85,23 +85,26 @@ pub struct PushRefusal {
     pub example: String,
 }
 
-/// Lists what an append of `sent` samples refused. They share one example, since shards name only their first refusal.
+/// Lists what an append of `sent` samples refused, beginning with the reason of its first refused sample.
 pub(super) fn from_append(outcome: &AppendOutcome, sent: u64) -> Vec<PushRefusal> {
+    let mut counts: Vec<(SampleRefusal, u64)> = outcome.refusals().collect();
+    counts.sort_by_key(|(reason, _)| outcome.examples.first().is_none_or(|(first, _)| first != reason));
     let mut refusals = Vec::new();
-    if let Some(example) = describe(outcome) {
-        let counts = [
-            (RefusalReason::OutOfOrder, outcome.out_of_order),
-            (RefusalReason::TooOld, outcome.too_old),
-            (RefusalReason::TooNew, outcome.too_new),
-            (RefusalReason::Conflicting, outcome.conflicting),
-            (RefusalReason::OverLimit, outcome.over_limit),
-        ];
-        let counts = counts.into_iter().filter(|(_, samples)| *samples > 0);
-        refusals.extend(counts.map(|(reason, samples)| PushRefusal {
-            reason,
-            samples,
-            example: example.clone(),
-        }));
+    let mut totals = Vec::new();
+    for (refusal, samples) in counts {
+        let (reason, words) = match refusal {
+            SampleRefusal::OutOfOrder => (RefusalReason::OutOfOrder, "out of order"),
+            SampleRefusal::TooOld => (RefusalReason::TooOld, "too old"),
+            SampleRefusal::TooNew => (RefusalReason::TooNew, "out of bounds"),
+            SampleRefusal::Conflicting => (RefusalReason::Conflicting, "conflicting"),
+            SampleRefusal::OverLimit => (RefusalReason::OverLimit, "over the limit of series"),
+        };
+        let example = describe(outcome, refusal).unwrap_or_else(|| format!("samples are {words}"));
+        refusals.push(PushRefusal { reason, samples, example });
+        totals.push(format!("{samples} {words}"));
+    }
+    if let Some(last) = refusals.last_mut() {
+        last.example = format!("{}; samples refused: {}", last.example, totals.join(", "));
     }
     if let Some(first) = &outcome.first_invalid {
         refusals.push(PushRefusal {
@@ -122,25 +125,32 @@ pub(super) fn message(refusals: &[PushRefusal]) -> Option<String> {
     (!texts.is_empty()).then(|| texts.join("; "))
 }
 
-/// Describes the samples that shards refused, with Prometheus's message for the first one; `None` when there are none.
-fn describe(outcome: &AppendOutcome) -> Option<String> {
-    if outcome.refused() == 0 {
-        return None;
+/// Describes the samples that shards refused for one reason, in Prometheus's words; `None` if no shard has named one.
+fn describe(outcome: &AppendOutcome, reason: SampleRefusal) -> Option<String> {
+    let example = outcome.example(reason);
+    let limits = outcome.limit_refusals.iter().map(|limit| limit.reason.as_str());
+    let is_unreported = |limit: &&str| {
+        reason == SampleRefusal::OverLimit && example.is_none_or(|example| !example.contains(*limit))
+    };
+    let texts: Vec<&str> =
+        example.into_iter().chain(limits.filter(is_unreported).take(LIMITS_REPORTED_MAX)).collect();
+    (!texts.is_empty()).then(|| texts.join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reason_has_its_own_example_and_the_sender_gets_all() {
+        let examples =
+            vec![(SampleRefusal::Conflicting, "of a".into()), (SampleRefusal::TooOld, "of b".into())];
+        let outcome = AppendOutcome { too_old: 2, conflicting: 1, examples, ..AppendOutcome::default() };
+        let refusals = from_append(&outcome, 3);
+        assert_eq!((refusals[0].reason, refusals[0].example.as_str()), (RefusalReason::Conflicting, "of a"));
+        assert_eq!(
+            message(&refusals).as_deref(),
+            Some("of a; of b; samples refused: 1 conflicting, 2 too old")
+        );
     }
-    let counts = [
-        (outcome.out_of_order, "out of order"),
-        (outcome.too_old, "too old"),
-        (outcome.too_new, "out of bounds"),
-        (outcome.conflicting, "conflicting"),
-        (outcome.over_limit, "over the limit of series"),
-    ];
-    let counts = counts.iter().filter(|(count, _)| *count > 0);
-    let counts: Vec<String> = counts.map(|(count, text)| format!("{count} {text}")).collect();
-    let mut reasons: Vec<String> = outcome.first_refusal.iter().cloned().collect();
-    let is_reported =
-        |reason: &str| outcome.first_refusal.as_ref().is_some_and(|first| first.contains(reason));
-    let limits = outcome.limit_refusals.iter().filter(|refusal| !is_reported(&refusal.reason));
-    reasons.extend(limits.take(LIMITS_REPORTED_MAX).map(|refusal| refusal.reason.clone()));
-    reasons.push(format!("samples refused: {}", counts.join(", ")));
-    Some(reasons.join("; "))
 }

@@ -228,8 +228,12 @@ impl ShardWriter {
     ) -> PartReply {
         match result {
             Ok(ShardAppend::Appended(outcome)) if outcome.refused() == 0 => {
-                let outcome =
-                    AppendOutcome { accepted: part.data.samples.len() as u64, ..AppendOutcome::default() };
+                let outcome = AppendOutcome {
+                    accepted: part.data.samples.len() as u64,
+                    // The shard does not say whose they were, so none of the pushes counts them as written.
+                    dropped_exemplars: outcome.dropped_exemplars.min(part.data.exemplars.len() as u64),
+                    ..AppendOutcome::default()
+                };
                 PartReply::Done((part, Ok(ShardAppend::Appended(outcome))))
             }
             // Nothing was stored, and each push divides its part by the new shard map.

@@ -37,6 +37,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 const ATTEMPT_TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
 
 /// Response of a shard to a batch.
+#[expect(clippy::large_enum_variant, reason = "it is returned and never stored")]
 pub(super) enum BatchResponse {
     /// The batch is committed and applied. The outcome says which of its samples were stored.
     Applied(BatchOutcome, Vec<LimitRefusal>),
