@@ -125,6 +125,7 @@ fn read(
     let format =
         ExpositionFormat::from_content_type(&response.content_type, target.job.fallback_scrape_protocol)
             .map_err(ScraperError::ContentType)?;
+    reading.created = response.created;
     reading.read(format, &body)
 }
 

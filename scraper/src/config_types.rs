@@ -60,6 +60,8 @@ pub struct ScraperConfig {
     pub remotes: Arc<RemoteReceivers>,
     /// Whether to accept Zstandard in requests; compressed responses are decoded in any case.
     pub asks_for_zstd: bool,
+    /// Whether `_created` lines are start timestamps instead of series, and protobuf is asked for first unless a job names its formats.
+    pub reads_starts: bool,
 }
 
 impl ScraperConfig {
@@ -89,6 +91,7 @@ impl ScraperConfig {
             dialer: None,
             remotes: Arc::default(),
             asks_for_zstd: false,
+            reads_starts: false,
         }
     }
 }

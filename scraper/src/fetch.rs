@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::ScrapeProtocol;
 use http::Method;
 use http::header::{
     ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT,
 };
 use http_client::{HttpClientSettings, HttpRequestHead, HttpSession};
-use scrape::accept_header;
+use scrape::{CreatedLines, accept_header};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::ScraperError;
@@ -26,6 +27,7 @@ pub(crate) struct ScrapeResponse {
     pub(crate) body: Vec<u8>,
     pub(crate) encoding: BodyEncoding,
     pub(crate) content_type: String,
+    pub(crate) created: CreatedLines,
     /// Reserves its part of the space for all bodies.
     _room: OwnedSemaphorePermit,
     /// Memory for decompressed bodies.
@@ -43,13 +45,20 @@ pub(crate) struct TargetClient {
     session: HttpSession,
     /// Constant headers of each request.
     headers: HeaderMap,
+    created: CreatedLines,
     /// Size of the last body: the next one is probably similar.
     expected_bytes: usize,
 }
 
 impl TargetClient {
     pub(crate) fn new(target: &ScrapeTarget, shared: &ScraperShared) -> Self {
-        let accept = accept_header(&target.job.scrape_protocols, target.job.escaping);
+        // Go's client gives start timestamps only in protobuf by default.
+        let protocols: &[ScrapeProtocol] = if shared.reads_starts && target.job.has_default_protocols {
+            &ScrapeProtocol::DEFAULT_NATIVE
+        } else {
+            &target.job.scrape_protocols
+        };
+        let accept = accept_header(protocols, target.job.escaping);
         let timeout_seconds = (target.timeout_ms as f64 / 1000.0).to_string();
         let encoding = match (target.job.enable_compression, shared.asks_for_zstd) {
             (false, _) => "identity",
@@ -72,6 +81,7 @@ impl TargetClient {
             decoded_room: shared.decoded_bodies.clone(),
             session: HttpSession::new(client),
             headers,
+            created: if shared.reads_starts { CreatedLines::Starts } else { CreatedLines::Series },
             expected_bytes: 0,
         }
     }
@@ -119,6 +129,7 @@ impl TargetClient {
             body,
             encoding,
             content_type,
+            created: self.created,
             _room: room,
             decoded_room: self.decoded_room.clone(),
         })

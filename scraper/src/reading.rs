@@ -7,7 +7,8 @@ use model::samples::SampleValue;
 use model::{Exemplar, FloatHistogram, LabelSetBuilder, MetricType, TimestampMs};
 use scrape::classic::{ClassicPart, whole_labels};
 use scrape::{
-    ExposedSample, ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm, SampleExemplar,
+    CreatedLines, ExposedSample, ExpositionEntry, ExpositionFormat, ExpositionParser, HistogramForm,
+    SampleExemplar,
 };
 use writer::{AppendData, HandleExemplar, HandleSample, SeriesHandle, TextSharing, WideValue};
 
@@ -39,6 +40,7 @@ pub(crate) struct BodyReader<'a> {
     known: &'a mut TargetMemory,
     pub(crate) collected: AppendData,
     pub(crate) counts: ScrapeCounts,
+    pub(crate) created: CreatedLines,
     /// Name of the family in the last `TYPE` line, if it is a classic histogram to be converted.
     converted: String,
     conversion: HistogramAssembly,
@@ -55,6 +57,7 @@ impl<'a> BodyReader<'a> {
             known,
             collected: AppendData::default(),
             counts: ScrapeCounts::default(),
+            created: CreatedLines::Series,
             converted: String::new(),
             conversion: HistogramAssembly::default(),
             sharing: TextSharing::new(&target.labels),
@@ -70,7 +73,7 @@ impl<'a> BodyReader<'a> {
             rules if rules.always_classic => HistogramForm::Both,
             _ => HistogramForm::Native,
         };
-        let mut parser = ExpositionParser::new(format, histograms, body);
+        let mut parser = ExpositionParser::with_created(format, histograms, self.created, body);
         let began = Instant::now();
         let mut work_bytes = 0;
         let mut expected_key = Vec::new();

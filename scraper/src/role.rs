@@ -82,6 +82,8 @@ pub(crate) struct ScraperShared {
     pub(crate) tenants: FollowedTenants,
     /// Whether to accept Zstandard, see [`ScraperConfig::asks_for_zstd`].
     pub(crate) asks_for_zstd: bool,
+    /// See [`ScraperConfig::reads_starts`].
+    pub(crate) reads_starts: bool,
 }
 
 /// The scraper role of a process.
@@ -150,6 +152,7 @@ impl Scraper {
             failures: FailureLogs::default(),
             tenants: config.tenants.clone(),
             asks_for_zstd: config.asks_for_zstd,
+            reads_starts: config.reads_starts,
         });
         Ok(Self {
             context: context.clone(),

@@ -92,6 +92,7 @@ mod skipped_entries;
 mod sources;
 mod splits;
 mod standalone;
+mod start_zeros;
 mod stored;
 mod surface;
 mod tenants;

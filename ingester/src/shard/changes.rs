@@ -106,7 +106,9 @@ impl ChangeLog {
         batch: &AppendBatch,
         outcome: &BatchOutcome,
     ) {
-        let Some(first_ms) = batch.earliest_ms().filter(|_| outcome.accepted > 0) else { return };
+        let times = || batch.changed_times(outcome).map(|(_, time_ms)| time_ms);
+        let has_changed = outcome.accepted > 0 || !outcome.added_zeros.is_empty();
+        let Some(first_ms) = times().min().filter(|_| has_changed) else { return };
         // A sender whose clock is ahead must not make all others late.
         let newest_ms = head.stats().max_ms.map_or(stamp_ms, |newest_ms| newest_ms.min(stamp_ms));
         let current_ms = newest_ms.saturating_sub(LATE_MS);
@@ -114,8 +116,7 @@ impl ChangeLog {
             return self.0.lock().add(first_ms, &[]);
         }
         let late = head.metrics_changed_before(batch, outcome, current_ms);
-        let times = batch.changed_times().map(|(_, time_ms)| time_ms);
-        let common_ms = times.filter(|time_ms| *time_ms >= current_ms).min().unwrap_or(TimestampMs::MAX);
+        let common_ms = times().filter(|time_ms| *time_ms >= current_ms).min().unwrap_or(TimestampMs::MAX);
         self.0.lock().add(common_ms, &late);
     }
 

@@ -149,6 +149,11 @@ impl ShardMachine {
             let readable = self.level.check_reads(ClusterLevel::DELTA_ORIGINS, "", "a delta with an origin");
             readable.map_err(|error| ApplyError(error.to_string()))?;
         }
+        if batches.iter().flat_map(AppendBatch::wide).any(|wide| wide.is_from_zero) {
+            let readable =
+                self.level.check_reads(ClusterLevel::START_ZEROS, "", "a zero at a start timestamp");
+            readable.map_err(|error| ApplyError(error.to_string()))?;
+        }
         let head = self.shared.head.load();
         let has_receivers = !self.shared.positions.borrow().0.is_empty();
         if has_receivers {

@@ -56,6 +56,8 @@ impl ClusterLevel {
     pub const DELTA_ORIGINS: Self = Self(9);
     /// Since this level the outcome of a batch counts dropped exemplars, and names a sample for each kind of refusal.
     pub const OUTCOME_DETAILS: Self = Self(9);
+    /// Since this level a sample in a batch can ask for a zero at its start timestamp.
+    pub const START_ZEROS: Self = Self(9);
     /// Since this level the external labels and the out-of-order window can change.
     pub const CHANGEABLE_SETTINGS: Self = Self(4);
     /// Since this level a majority of the ingesters changes each of the settings in the control state, whatever the others ask for.

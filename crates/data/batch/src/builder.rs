@@ -6,7 +6,8 @@ use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, SeriesRef, Times
 
 use crate::reader::{
     RUN_DECLARED, RUN_REF, TIMES_EACH, TIMES_EQUAL, VERSION, VERSION_EXEMPLARS, VERSION_RESERVATION,
-    VERSION_WIDE, WIDE_DELTA, WIDE_HISTOGRAM, WIDE_MOVABLE, WIDE_ORIGIN, WIDE_START, metric_type_code,
+    VERSION_WIDE, WIDE_DELTA, WIDE_FROM_ZERO, WIDE_HISTOGRAM, WIDE_MOVABLE, WIDE_ORIGIN, WIDE_START,
+    metric_type_code,
 };
 use crate::{DeltaOrigin, WideSample};
 
@@ -119,9 +120,18 @@ impl BatchBuilder {
         self.widen(WIDE_DELTA, start_ms, origin, histogram);
     }
 
+    /// Like [`BatchBuilder::widen_last`], and asks for a zero at `start_ms`: see [`WideSample::is_from_zero`]. Needs cluster level 9.
+    ///
+    /// # Panics
+    /// Like [`BatchBuilder::widen_last`].
+    pub fn widen_last_from_zero(&mut self, start_ms: TimestampMs, histogram: Option<&FloatHistogram>) {
+        self.widen(WIDE_FROM_ZERO, start_ms, None, histogram);
+    }
+
     /// Gives the last sample what a sample of another batch had.
     pub(crate) fn widen_last_like(&mut self, wide: &WideSample) {
-        let flags = if wide.is_delta { WIDE_DELTA } else { 0 };
+        let flags =
+            if wide.is_delta { WIDE_DELTA } else { 0 } | if wide.is_from_zero { WIDE_FROM_ZERO } else { 0 };
         self.widen(flags, wide.start_ms, wide.origin, wide.histogram.as_deref());
     }
 

@@ -106,6 +106,8 @@ pub struct BatchOutcome {
     pub further_refusals: Vec<(u32, RefusalKind)>,
     /// Exemplars that are known not to be stored.
     pub dropped_exemplars: u64,
+    /// Positions of the samples whose series got a zero at their start, ascending. Only the shard needs them, so they are not encoded.
+    pub added_zeros: Vec<u32>,
 }
 
 impl BatchOutcome {
@@ -255,6 +257,7 @@ impl BatchOutcome {
             first_existing,
             further_refusals,
             dropped_exemplars,
+            added_zeros: Vec::new(),
         })
     }
 }

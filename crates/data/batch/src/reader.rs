@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::varint::ByteCursor;
 use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, MetricType, SeriesRef, TimestampMs};
 
-use crate::BatchError;
+use crate::{BatchError, BatchOutcome};
 
 /// The largest batch that is read: far above what writers gather (about 1 MiB), and what bounds a reader's memory.
 pub const BATCH_BYTES_MAX: usize = 64 << 20;
@@ -23,6 +23,7 @@ pub(crate) const WIDE_HISTOGRAM: u8 = 2;
 pub(crate) const WIDE_DELTA: u8 = 4;
 pub(crate) const WIDE_ORIGIN: u8 = 8;
 pub(crate) const WIDE_MOVABLE: u8 = 16;
+pub(crate) const WIDE_FROM_ZERO: u8 = 32;
 pub(crate) const TIMES_EQUAL: u8 = 0;
 pub(crate) const TIMES_EACH: u8 = 1;
 pub(crate) const RUN_REF: u64 = 0;
@@ -85,6 +86,8 @@ pub struct WideSample {
     pub is_delta: bool,
     /// Only a delta has one, and only from cluster level 9 on.
     pub origin: Option<DeltaOrigin>,
+    /// Whether the series gets a zero at `start_ms`, if that is after all its samples. From cluster level 9 on, and never for a delta.
+    pub is_from_zero: bool,
 }
 
 /// What a writer knows of a delta beyond its series, interval and amount. A shard applies the rules of level 9 to a delta that has it.
@@ -175,16 +178,12 @@ impl AppendBatch {
         &self.wide
     }
 
-    /// Iterates over the times from which applying the batch can add samples to a series: a delta may add one after its start.
-    pub fn changed_times(&self) -> impl Iterator<Item = (SeriesSlot, TimestampMs)> {
-        let deltas = self.wide.iter().filter(|wide| wide.is_delta);
-        let starts = deltas.map(|wide| (self.samples[wide.position as usize].series, wide.start_ms));
+    /// Iterates over the times from which applying the batch has changed a series, or may have: a delta may add a sample after its start.
+    pub fn changed_times(&self, outcome: &BatchOutcome) -> impl Iterator<Item = (SeriesSlot, TimestampMs)> {
+        let has_zero = move |wide: &WideSample| outcome.added_zeros.binary_search(&wide.position).is_ok();
+        let earlier = self.wide.iter().filter(move |wide| wide.is_delta || has_zero(wide));
+        let starts = earlier.map(|wide| (self.samples[wide.position as usize].series, wide.start_ms));
         self.samples.iter().map(|sample| (sample.series, sample.time_ms)).chain(starts)
-    }
-
-    /// Returns the earliest time at which applying the batch can add a sample.
-    pub fn earliest_ms(&self) -> Option<TimestampMs> {
-        self.changed_times().map(|(_, time_ms)| time_ms).min()
     }
 
     /// Returns the exemplars in the order in which they were pushed.
@@ -309,6 +308,7 @@ fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSampl
             histogram,
             is_delta: form & WIDE_DELTA != 0,
             origin,
+            is_from_zero: form & WIDE_FROM_ZERO != 0,
         });
     }
     Ok(wide)
@@ -316,7 +316,8 @@ fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSampl
 
 /// Returns whether a builder writes this form. Only a delta has an origin, and only one with an origin is movable.
 fn is_known_form(form: u8) -> bool {
-    let kinds = [0, WIDE_DELTA, WIDE_DELTA | WIDE_ORIGIN, WIDE_DELTA | WIDE_ORIGIN | WIDE_MOVABLE];
+    let kinds =
+        [0, WIDE_FROM_ZERO, WIDE_DELTA, WIDE_DELTA | WIDE_ORIGIN, WIDE_DELTA | WIDE_ORIGIN | WIDE_MOVABLE];
     form != 0 && kinds.contains(&(form & !(WIDE_START | WIDE_HISTOGRAM)))
 }
 

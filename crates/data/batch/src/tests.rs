@@ -78,6 +78,7 @@ fn wide(samples: usize) -> impl Strategy<Value = Vec<WideSample>> {
         let some = (0..).zip(all).filter_map(|(position, one)| Some((position, one?)));
         let wide = some.map(|(position, (start_ms, histogram, is_delta, origin))| WideSample {
             is_delta,
+            is_from_zero: !is_delta && origin.is_some(),
             origin: origin.filter(|_| is_delta).map(|(hash, is_movable)| DeltaOrigin { hash, is_movable }),
             position,
             start_ms: TimestampMs(start_ms),
@@ -166,6 +167,7 @@ fn outcome() -> impl Strategy<Value = BatchOutcome> {
             first_existing: refusal.and_then(|(_, existing)| existing),
             further_refusals: vec![(counts[3] as u32, RefusalKind::Deleted); counts[2] as usize % 2],
             dropped_exemplars: counts[0] % 2,
+            added_zeros: Vec::new(),
         },
     )
 }
@@ -275,6 +277,7 @@ fn golden_bytes() {
             start_ms: TimestampMs(500),
             histogram: None,
             is_delta: false,
+            is_from_zero: false,
             origin: None,
         },
         WideSample {
@@ -282,6 +285,7 @@ fn golden_bytes() {
             start_ms: TimestampMs(600),
             histogram: Some(Arc::new(histogram)),
             is_delta: false,
+            is_from_zero: false,
             origin: None,
         },
     ];
@@ -290,6 +294,9 @@ fn golden_bytes() {
         "0201010302042315085f5f6e616d655f5f027570036a6f62046e6f646502757002016800030400d804020001e8070103c801000400000000000000000101020000000000000000f83f09000e0901d00f001e000000000000f03f00000000000000800000000000000440"
     );
     let cumulative = hex(&later.encode());
+    later.wide[0].is_from_zero = true;
+    assert_eq!(hex(&later.encode()), cumulative.replace("0001e807", "0021e807"));
+    later.wide[0].is_from_zero = false;
     later.wide[0].is_delta = true;
     assert_eq!(hex(&later.encode()), cumulative.replace("0001e807", "0005e807"));
     for (is_movable, entry) in [(false, "000de8070807060504030201"), (true, "001de8070807060504030201")] {

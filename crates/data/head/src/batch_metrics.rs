@@ -21,7 +21,7 @@ impl Head {
         let mut oldest_by_name: HashMap<&str, TimestampMs> = HashMap::new();
         let only_late = state.find_only_late(batch);
         let mut previous: Option<(SeriesSlot, TimestampMs)> = None;
-        for (slot, time_ms) in batch.changed_times().filter(|(_, time_ms)| *time_ms < end_ms) {
+        for (slot, time_ms) in batch.changed_times(outcome).filter(|(_, time_ms)| *time_ms < end_ms) {
             // A backlog has many samples of a series in a row, of which the first is enough.
             if previous.is_some_and(|(known, known_ms)| known == slot && known_ms <= time_ms) {
                 continue;

@@ -5,6 +5,7 @@
 
 mod append;
 mod removal;
+mod start_zero;
 
 use std::collections::HashSet;
 use std::sync::Arc;

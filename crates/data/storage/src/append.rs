@@ -31,6 +31,8 @@ pub struct SeriesWrite {
     pub starts: Vec<(TimestampMs, TimestampMs)>,
     /// Whether each sample is the change since its start, which the shard adds to the series' total. Needs cluster level 4.
     pub is_delta: bool,
+    /// Whether the floats are known not to count up from their starts, so that no zero may be added there.
+    pub is_gauge: bool,
     /// For each delta, `(ms, hash of all that its sender gave except the amount)` in time order. A retry has the same hash.
     pub origins: Vec<(TimestampMs, u64)>,
     /// The exemplars, in time order. The outcome does not count them: they are a debugging aid, and no sample depends
@@ -47,6 +49,7 @@ impl SeriesWrite {
             histograms: Vec::new(),
             starts: Vec::new(),
             is_delta: false,
+            is_gauge: false,
             origins: Vec::new(),
             exemplars: Vec::new(),
         }

@@ -308,7 +308,11 @@ impl<'a> SeriesCollector<'a> {
         });
         let hash = scope_hash.with_text(&metric.name);
         match data {
-            Data::Gauge(gauge) => self.points(&gauge.data_points, &family, origin, hash),
+            Data::Gauge(gauge) => {
+                let known = self.translation.request.series.len();
+                self.points(&gauge.data_points, &family, origin, hash);
+                self.translation.request.series[known..].iter_mut().for_each(|series| series.is_gauge = true);
+            }
             Data::Sum(sum) => self.points(&sum.data_points, &family, origin, hash),
             Data::Histogram(histogram) => self.points(&histogram.data_points, &family, origin, hash),
             Data::ExponentialHistogram(histogram) => {

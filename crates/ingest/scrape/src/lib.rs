@@ -32,5 +32,5 @@ mod tests;
 pub use entry::{ExposedSample, ExpositionEntry, SampleExemplar};
 pub use error::{ParseError, ParsePosition};
 pub use format::{ContentTypeError, ExpositionFormat, accept_header};
-pub use parser::{ExpositionParser, HistogramForm};
+pub use parser::{CreatedLines, ExpositionParser, HistogramForm};
 pub use relabel::{RelabelResult, RelabelStep, relabel, relabel_steps};

@@ -18,7 +18,7 @@ use crate::entry::{ExposedSample, ExpositionEntry, SampleExemplar};
 use crate::error::ParseError;
 use crate::format::ExpositionFormat;
 use crate::protobuf::ProtobufReader;
-use crate::text::{OpenMetrics2Reader, TextDialect, TextReader};
+use crate::text::{OpenMetrics2Reader, StartsReader, TextDialect, TextReader};
 
 /// The form to read when a histogram has both; texts before OpenMetrics 2.0 have only the classic form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +32,15 @@ pub enum HistogramForm {
     Both,
 }
 
+/// What the `_created` lines of OpenMetrics 1.0 are read as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CreatedLines {
+    /// Series like any other.
+    Series,
+    /// The start timestamps of their counters, summaries and histograms. The lines themselves are skipped.
+    Starts,
+}
+
 /// Parses the body of one response.
 #[derive(Debug)]
 pub struct ExpositionParser<'a>(FormatReader<'a>);
@@ -39,6 +48,7 @@ pub struct ExpositionParser<'a>(FormatReader<'a>);
 #[derive(Debug)]
 enum FormatReader<'a> {
     Text(TextReader<'a>),
+    WithStarts(Box<StartsReader<'a>>),
     OpenMetrics2(Box<OpenMetrics2Reader<'a>>),
     Protobuf(Box<ProtobufReader<'a>>),
 }
@@ -60,6 +70,21 @@ impl<'a> ExpositionParser<'a> {
         })
     }
 
+    /// Like [`ExpositionParser::new`], which reads `_created` lines as series.
+    pub fn with_created(
+        format: ExpositionFormat,
+        histograms: HistogramForm,
+        created: CreatedLines,
+        body: &'a [u8],
+    ) -> Self {
+        match (format, created) {
+            (ExpositionFormat::OpenMetrics, CreatedLines::Starts) => {
+                Self(FormatReader::WithStarts(Box::new(StartsReader::new(body))))
+            }
+            _ => Self::new(format, histograms, body),
+        }
+    }
+
     /// Reads the next entry; `None` after the last one.
     ///
     /// # Errors
@@ -69,6 +94,7 @@ impl<'a> ExpositionParser<'a> {
     pub fn next_entry(&mut self) -> Result<Option<ExpositionEntry<'a>>, ParseError> {
         match &mut self.0 {
             FormatReader::Text(text) => text.next_entry(),
+            FormatReader::WithStarts(starts) => starts.next_entry(),
             FormatReader::OpenMetrics2(text) => text.next_entry(),
             FormatReader::Protobuf(protobuf) => protobuf.next_entry(),
         }
@@ -83,7 +109,7 @@ impl<'a> ExpositionParser<'a> {
     pub fn next_sample_of(&mut self, series: &[u8]) -> Option<ExposedSample> {
         match &mut self.0 {
             FormatReader::Text(text) => text.next_sample_of(series),
-            FormatReader::OpenMetrics2(_) | FormatReader::Protobuf(_) => None,
+            FormatReader::WithStarts(_) | FormatReader::OpenMetrics2(_) | FormatReader::Protobuf(_) => None,
         }
     }
 
@@ -91,6 +117,7 @@ impl<'a> ExpositionParser<'a> {
     pub fn series(&self) -> &[u8] {
         match &self.0 {
             FormatReader::Text(text) => text.series(),
+            FormatReader::WithStarts(starts) => starts.text().series(),
             FormatReader::OpenMetrics2(text) => text.series(),
             FormatReader::Protobuf(protobuf) => protobuf.series(),
         }
@@ -103,6 +130,7 @@ impl<'a> ExpositionParser<'a> {
     pub fn labels(&self) -> Result<LabelSetBuilder, ParseError> {
         match &self.0 {
             FormatReader::Text(text) => Ok(text.labels()),
+            FormatReader::WithStarts(starts) => Ok(starts.text().labels()),
             FormatReader::OpenMetrics2(text) => Ok(text.labels()),
             FormatReader::Protobuf(protobuf) => protobuf.labels(),
         }
@@ -112,6 +140,7 @@ impl<'a> ExpositionParser<'a> {
     pub fn repeated_label(&self) -> Option<String> {
         match &self.0 {
             FormatReader::Text(text) => text.repeated_label(),
+            FormatReader::WithStarts(starts) => starts.text().repeated_label(),
             FormatReader::OpenMetrics2(text) => text.repeated_label(),
             FormatReader::Protobuf(protobuf) => protobuf.repeated_label(),
         }
@@ -121,6 +150,7 @@ impl<'a> ExpositionParser<'a> {
     pub fn exemplars(&self) -> Vec<SampleExemplar> {
         match &self.0 {
             FormatReader::Text(text) => text.exemplar().into_iter().collect(),
+            FormatReader::WithStarts(starts) => starts.text().exemplar().into_iter().collect(),
             FormatReader::OpenMetrics2(text) => text.exemplars(),
             FormatReader::Protobuf(protobuf) => protobuf.exemplars(),
         }
@@ -129,7 +159,7 @@ impl<'a> ExpositionParser<'a> {
     /// Returns whether the last sample is a part of a classic histogram that was read as a native one just before.
     pub fn is_beside_native(&self) -> bool {
         match &self.0 {
-            FormatReader::Text(_) => false,
+            FormatReader::Text(_) | FormatReader::WithStarts(_) => false,
             FormatReader::OpenMetrics2(text) => text.is_beside_native(),
             FormatReader::Protobuf(protobuf) => protobuf.is_beside_native(),
         }

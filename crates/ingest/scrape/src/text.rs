@@ -10,6 +10,7 @@ mod lexer;
 mod openmetrics;
 mod openmetrics2;
 mod quick;
+mod starts;
 
 use std::borrow::Cow;
 
@@ -21,6 +22,7 @@ use crate::error::ParseError;
 use crate::float;
 use lexer::{LexerCursor, first_repeated};
 pub(crate) use openmetrics2::OpenMetrics2Reader;
+pub(crate) use starts::StartsReader;
 
 /// Which text format is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,11 +4,13 @@ use batch::BatchBuilder;
 use model::{MetricMetadata, ShardId, TimestampMs};
 
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle};
+use crate::start_zeros::StartZeros;
 
 /// Encodes a batch; also returns the handles whose labels it declares, in order.
 pub(crate) fn encode(
     shard: ShardId,
     begun_ms: TimestampMs,
+    zeros: Option<&StartZeros>,
     samples: &[&HandleSample],
     exemplars: &[&HandleExemplar],
     metadata: &[&MetricMetadata],
@@ -38,6 +40,8 @@ pub(crate) fn encode(
                 wide.origin,
                 wide.histogram.as_deref(),
             );
+        } else if zeros.is_some_and(|zeros| zeros.applies_to(sample)) {
+            builder.widen_last_from_zero(wide.start_ms, wide.histogram.as_deref());
         } else {
             builder.widen_last(wide.start_ms, wide.histogram.as_deref());
         }

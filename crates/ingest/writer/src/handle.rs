@@ -266,6 +266,8 @@ pub struct WideValue {
     pub histogram: Option<Arc<FloatHistogram>>,
     /// Whether the value is the change since `start_ms`.
     pub is_delta: bool,
+    /// Whether the float is known not to count up from its start.
+    pub is_gauge: bool,
     /// That of a delta; `None` below cluster level 9.
     pub origin: Option<batch::DeltaOrigin>,
 }

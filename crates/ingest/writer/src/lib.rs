@@ -25,6 +25,7 @@ mod refusals;
 mod series_end;
 mod shard_writer;
 mod shared_text;
+mod start_zeros;
 mod successor;
 
 pub use handle::{HandleExemplar, HandleSample, SeriesHandle, WideValue};

@@ -129,6 +129,10 @@ impl PushedSeriesLocations {
             let first_sample = samples.len();
             add_samples(&mut samples, &handle, write.samples, write.histograms);
             set_starts(&mut samples[first_sample..], &write.starts);
+            if write.is_gauge {
+                let wide = samples[first_sample..].iter_mut().filter_map(|sample| sample.wide.as_mut());
+                wide.for_each(|wide| wide.is_gauge = true);
+            }
             if write.is_delta {
                 mark_deltas(&mut samples[first_sample..], &write.origins);
             }

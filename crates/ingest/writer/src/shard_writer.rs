@@ -40,6 +40,7 @@ use crate::moved::moved_series;
 use crate::parts::{AppendData, ShardPart, divide};
 use crate::push::PushedSeriesLocations;
 use crate::refusals::summarize;
+use crate::start_zeros::StartZeros;
 
 /// How often the samples for one shard are encoded. The second batch has labels in place of references that the shard had
 /// dropped, so needing more than this would mean a bug in the shard.
@@ -52,11 +53,13 @@ pub struct WriterConfig {
     pub deadline: Duration,
     /// Maximum bytes of batches in flight, of which each shard has a share; further appends wait, and fail with `LimitExceeded` at the deadline.
     pub in_flight_bytes_max: usize,
+    /// Whether counters get a zero at their start timestamp.
+    pub adds_start_zeros: bool,
 }
 
 impl Default for WriterConfig {
     fn default() -> Self {
-        Self { deadline: Duration::from_secs(30), in_flight_bytes_max: 64 << 20 }
+        Self { deadline: Duration::from_secs(30), in_flight_bytes_max: 64 << 20, adds_start_zeros: false }
     }
 }
 
@@ -256,9 +259,12 @@ impl ShardWriter {
         let header = BatchHeader { shard, newest_shard, recoveries, origin };
         self.declare_moved(header, &samples, deadline).await?;
         let begun_ms = self.session.state().shard_map.begun_ms(shard).unwrap_or(TimestampMs::MIN);
+        let zeros =
+            self.config.adds_start_zeros.then(|| StartZeros::new(&self.session.state(), shard)).flatten();
         let mut total = AppendOutcome::default();
         for _ in 0..ENCODINGS_MAX {
-            let (bytes, declared_series) = encode(shard, begun_ms, &samples, &exemplars, &metadata);
+            let (bytes, declared_series) =
+                encode(shard, begun_ms, zeros.as_ref(), &samples, &exemplars, &metadata);
             let (outcome, refusals) = match self.send_batch(header, bytes, deadline).await? {
                 BatchResponse::Applied(outcome, refusals) => (outcome, refusals),
                 BatchResponse::Misplaced(new_shard) => {

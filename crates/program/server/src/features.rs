@@ -15,39 +15,44 @@ const DELAYED_NAME_REMOVAL: &str = "promql-delayed-name-removal";
 
 const AUTO_RELOAD: &str = "auto-reload-config";
 const START_TIMESTAMPS: &str = "use-start-timestamps";
+pub(crate) const START_ZEROS: &str = "created-timestamp-zero-ingestion";
 const PER_STEP_STATS: &str = "promql-per-step-stats";
 const QUERY_COST: &str = "query-cost";
 const ZSTD_SCRAPE: &str = "zstd-scrape";
 const JOIN_PUSHES: &str = "join-pushes";
 
 /// Names that change what this process does.
-const EFFECTIVE: [&str; 10] = [
+const EFFECTIVE: [&str; 11] = [
     AUTO_RELOAD,
     EXPERIMENTAL_FUNCTIONS,
     FILL_MODIFIERS,
     UNQUOTED_UTF8_NAMES,
     DELAYED_NAME_REMOVAL,
     START_TIMESTAMPS,
+    START_ZEROS,
     PER_STEP_STATS,
     QUERY_COST,
     ZSTD_SCRAPE,
     JOIN_PUSHES,
 ];
 
-const START_ADVICE: &str = "enable use-start-timestamps, and put PrometheusProto or OpenMetricsText2.0.0 first in scrape_protocols; _created lines are stored as series";
-
 /// Names whose effect a user would miss, with what to do instead.
-const MISSING: [(&str, &str); 8] = [
+const MISSING: [(&str, &str); 7] = [
     ("agent", "Norn also stores what it sends by remote_write: set a short retention"),
-    ("created-timestamp-zero-ingestion", START_ADVICE),
     ("extra-scrape-metrics", "set extra_scrape_metrics: true in the configuration"),
     ("native-histograms", "set scrape_native_histograms: true in the configuration"),
     (
         "otlp-native-delta-ingestion",
         "deltas are added up: query them with rate and increase, not sum_over_time",
     ),
-    ("st-storage", START_ADVICE),
-    ("st-synthesis", START_ADVICE),
+    (
+        "st-storage",
+        "start timestamps are always stored: enable created-timestamp-zero-ingestion to read them from _created lines too",
+    ),
+    (
+        "st-synthesis",
+        "let targets expose their start timestamps, and enable created-timestamp-zero-ingestion",
+    ),
     ("type-and-unit-labels", "read type and unit from /api/v1/metadata"),
 ];
 
@@ -116,6 +121,11 @@ impl FeatureFlags {
     /// Returns whether rate functions use the start timestamps of samples.
     pub(crate) fn use_start_timestamps(&self) -> bool {
         self.has(START_TIMESTAMPS)
+    }
+
+    /// Returns whether counters get a zero at their start timestamp, and scrapers read that from `_created` lines.
+    pub(crate) fn start_zeros(&self) -> bool {
+        self.has(START_ZEROS)
     }
 
     /// Returns whether the configuration file is checked for changes.

@@ -423,7 +423,11 @@ impl RoleBuilder<'_> {
         let make = || {
             let metrics = WriterMetrics::default();
             self.context.metrics().register(|registry| metrics.register(registry));
-            let writer = ShardWriter::new(session.clone(), WriterConfig::default(), metrics);
+            let config = WriterConfig {
+                adds_start_zeros: self.settings.features.start_zeros(),
+                ..WriterConfig::default()
+            };
+            let writer = ShardWriter::new(session.clone(), config, metrics);
             let run = writer.clone().run(self.context.shutdown());
             self.context.spawn("writer", async move {
                 run.await;

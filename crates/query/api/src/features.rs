@@ -136,6 +136,10 @@ pub(crate) async fn features(api: Arc<QueryApi>, _: Params) -> Result<ApiRespons
     let is_given = |flag: &str| api.status.flags.get(flag).is_some_and(|value| value == "true");
     let lifecycle = is_given("web.enable-lifecycle");
     categories.entry("api").or_default().extend([("admin", api.admin.is_some()), ("lifecycle", lifecycle)]);
+    let options = api.status.flags.get("enable-feature");
+    let has_zeros =
+        options.is_some_and(|names| names.split(',').any(|name| name == "created-timestamp-zero-ingestion"));
+    categories.entry("scrape").or_default().insert("start_timestamp_zero_ingestion", has_zeros);
     Ok(ApiResponse::from_data(categories.values().map(BTreeMap::len).sum(), categories))
 }
 

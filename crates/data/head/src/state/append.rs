@@ -173,6 +173,11 @@ impl HeadState {
                 }
             },
         };
+        if wide.is_some_and(|wide| {
+            wide.is_from_zero && self.add_start_zero(stamp_ms, series, sample.time_ms, wide)
+        }) {
+            outcome.added_zeros.push(position);
+        }
         let verdict = match wide {
             None => self.append(stamp_ms, series, sample.time_ms, sample.value),
             Some(wide) if wide.is_delta => {

@@ -108,7 +108,7 @@ impl Points {
         if !starts.is_sorted() {
             starts.sort_unstable();
         }
-        SeriesWrite { labels, samples, histograms, starts, is_delta: false, origins: Vec::new(), exemplars }
+        SeriesWrite { samples, histograms, starts, exemplars, ..SeriesWrite::new(labels) }
     }
 }
 

@@ -15,6 +15,7 @@ use tracing::warn;
 
 use super::{BuiltRole, RoleBuilder};
 use crate::fatal::FatalError;
+use crate::features::START_ZEROS;
 use crate::memory;
 use crate::settings::ProcessMode;
 
@@ -58,8 +59,16 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         memory: storage::MemoryPool::within(u64::MAX, &builder.process.memory),
         stores_samples: !builder.settings.is_agent,
         asks_for_zstd: builder.settings.features.zstd_scrape(),
+        reads_starts: builder.settings.features.start_zeros(),
         ..ScraperConfig::new(settings.scrape_configs.clone())
     };
+    if config.reads_starts && settings.remote_write.iter().any(|receiver| !receiver.is_from_storage) {
+        let instead = "set from_storage: true, or use remote write 2.0 and let the receiver add the zeros";
+        warn!(
+            option = START_ZEROS,
+            instead, "remote_write lacks the zeros of this option for --enable-feature"
+        );
+    }
     let scraper = Scraper::build(config, builder.context, session, writer).await;
     let scraper = Arc::new(scraper.map_err(|error| FatalError::from_error("scraper", &error))?);
     builder.reloaded().scraper = Some(Arc::clone(&scraper));

@@ -29,7 +29,12 @@ const RULER_FLAGS: [(&str, Allowed); 4] = [
     ("rules.alert.resend-delay", Allowed::Equal),
 ];
 /// The options of `--enable-feature` that are off by default in Norn too. A larger set does no harm.
-const FEATURES: [&str; 3] = ["auto-reload-config", "promql-delayed-name-removal", "use-start-timestamps"];
+const FEATURES: [&str; 4] = [
+    "auto-reload-config",
+    "created-timestamp-zero-ingestion",
+    "promql-delayed-name-removal",
+    "use-start-timestamps",
+];
 /// Options that only allow more syntax. A rule or query that needs one fails in its own check.
 const SYNTAX_FEATURES: [&str; 2] = ["promql-binop-fill-modifiers", "promql-experimental-functions"];
 
