@@ -2,13 +2,13 @@
 //!
 //! Commands are JSON: there are few per second, they stay in logs and manifests for ever, and people read them when
 //! something is wrong. Fields are only ever added, with defaults, and written only at a level that has them: a replica stops at
-//! a field that it does not know, since it would apply another command than the others.
+//! a field that it does not know, at any depth, since it would apply another command than the others.
 
 mod needs;
 
 use std::collections::BTreeMap;
 
-use model::{BlockId, BlockMeta, Epoch, NodeId, ShardId, TimestampMs};
+use model::{BlockId, BlockMeta, Epoch, KnownFields, NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::delete::{DeleteAssessment, DeleteOrder, JobDelete, ShardDelete};
@@ -52,7 +52,7 @@ pub struct FirstIngester {
 
 /// A change of the control state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
 pub enum ControlCommand {
     /// Bootstraps the cluster; once.
     Establish {
@@ -480,7 +480,7 @@ impl ControlCommand {
     /// # Errors
     /// [`FormatError::Malformed`] if the bytes are malformed, or from a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
-        decode_json(bytes, "a control command")
+        decode_json(bytes, "a control command").map(|KnownFields(command)| command)
     }
 
     /// Decodes a command like a member that reads levels up to `level`.

@@ -14,7 +14,7 @@ use crate::selector_retention::SelectorRule;
 
 /// The content of [`crate::ControlCommand::ChangeHistory`]. Times are the proposer's wall clock, ms. Each may be repeated.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
 pub enum HistoryChange {
     /// Sets the retention in force.
     SetRetention {

@@ -16,7 +16,7 @@ use crate::state::StateError;
 
 /// A change of the pushed groups.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
 pub enum PushedChange {
     /// Stores the metrics of a push.
     Push(Box<GroupPush>),

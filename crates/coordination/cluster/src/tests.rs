@@ -8,3 +8,4 @@ mod rebuild;
 mod selector_retention;
 mod settings;
 mod state;
+mod unknown_fields;

@@ -41,7 +41,7 @@ pub struct UploadedGroup {
 
 /// A change of the uploaded groups. Repeating it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[serde(rename_all = "snake_case")]
 pub enum RulesChange {
     /// Stores a group.
     Put {

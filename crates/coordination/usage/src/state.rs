@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::TimestampMs;
+use model::{KnownFields, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::{ALL_TENANTS, DAY_MS, ENTRIES_MAX, ReadSubject};
@@ -171,15 +171,31 @@ impl UsageNotes {
     /// Reads what [`UsageNotes::encode`] wrote.
     ///
     /// # Errors
-    /// If it is something else.
+    /// If it is something else, or has an unknown field.
     pub fn decode(bytes: &[u8]) -> serde_json::Result<Self> {
-        serde_json::from_slice(bytes)
+        serde_json::from_slice(bytes).map(|KnownFields(notes)| notes)
     }
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+
+    #[test]
+    fn notes_with_an_unknown_field_are_not_read() {
+        let read = NotedRead {
+            tenant: "a".to_owned(),
+            subject: ReadSubject::Name("up".to_owned()),
+            reader: "b".to_owned(),
+        };
+        let notes = UsageNotes { at_ms: TimestampMs(1), reads: vec![read], has_lost: false };
+        let text = String::from_utf8(notes.encode()).expect("JSON");
+        assert_eq!(UsageNotes::decode(text.as_bytes()).expect("known"), notes);
+        for key in [r#""at_ms""#, r#""reader""#] {
+            let newer = text.replace(key, &format!(r#""count":2,{key}"#));
+            assert!(UsageNotes::decode(newer.as_bytes()).is_err(), "{newer}");
+        }
+    }
 
     pub(crate) fn notes(
         day: i64,

@@ -324,12 +324,3 @@ fn the_jobs_of_a_scraper_end_with_its_membership() {
     assert!(matches!(state.apply(report), ControlResponse::Refused(StateError::Fenced(_))));
     assert!(state.scrape_jobs.is_empty());
 }
-
-#[test]
-fn a_command_with_an_unknown_field_is_not_read() {
-    let decode = |text: &str| ControlCommand::decode(text.as_bytes());
-    assert!(decode(r#"{"drain":{"node":1,"draining":true}}"#).is_ok());
-    let error =
-        decode(r#"{"drain":{"node":1,"draining":true,"until":5}}"#).expect_err("the field is unknown");
-    assert!(format!("{error:?}").contains("until"), "{error:?}");
-}
