@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::path::Path as Key;
-use object_store::{ObjectStore, ObjectStoreExt as _};
+use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt as _};
 use server::fatal::FatalError;
 use storage::DownsampledSpan;
 use tempfile::TempDir;
@@ -23,6 +23,10 @@ const DELETION_MARK: &str = "deletion-mark.json";
 const ULID_LENGTH: usize = 26;
 /// How many blocks' metadata files are read at the same time.
 const METAS_IN_FLIGHT: usize = 16;
+/// How many files of a block are downloaded at the same time. One connection to S3 carries about 80 MB/s.
+const FILES_IN_FLIGHT: usize = 8;
+/// How much of a file one request asks for. Retries and hedges are counted for each request, and a hedge reads it from its start.
+const REQUEST_BYTES_MAX: u64 = 32 << 20;
 
 /// Where foreign blocks are read from.
 pub(super) enum BlockSource {
@@ -140,9 +144,7 @@ async fn look_in_bucket(store: &dyn ObjectStore, prefix: Key) -> Result<ListedBl
     if name.len() != ULID_LENGTH {
         return Ok(ListedBlock::NoBlock);
     }
-    let sized = |object: object_store::ObjectMeta| {
-        (object.location.as_ref()[name.len() + 1..].to_owned(), object.size)
-    };
+    let sized = |object: ObjectMeta| (object.location.as_ref()[name.len() + 1..].to_owned(), object.size);
     let sizes: BTreeMap<String, u64> = store.list(Some(&prefix)).map_ok(sized).try_collect().await?;
     if sizes.contains_key(DELETION_MARK) {
         return Ok(ListedBlock::LeftOut(format!("block {name}: left out, it is marked for deletion")));
@@ -190,6 +192,7 @@ async fn fetch(store: &dyn ObjectStore, ulid: &str) -> anyhow::Result<OpenedBloc
     let dir = tempfile::tempdir()?;
     let prefix = Key::from(ulid);
     let objects: Vec<_> = store.list(Some(&prefix)).try_collect().await?;
+    let mut downloads = Vec::new();
     for object in objects {
         let name = object.location.as_ref().strip_prefix(&format!("{ulid}/")).unwrap_or_default().to_owned();
         let is_segment = name.strip_prefix("chunks/").is_some_and(|rest| !rest.contains('/'));
@@ -198,20 +201,32 @@ async fn fetch(store: &dyn ObjectStore, ulid: &str) -> anyhow::Result<OpenedBloc
         }
         let path = dir.path().join(&name);
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        let got = store.get(&object.location).await?;
-        let mut stream = got.into_stream();
-        let mut file = tokio::fs::File::create(&path).await?;
-        while let Some(part) = stream.try_next().await? {
-            file.write_all(&part).await?;
-        }
-        file.flush().await?;
+        downloads.push(download(store, object, path));
     }
+    futures::stream::iter(downloads).buffer_unordered(FILES_IN_FLIGHT).try_collect::<()>().await?;
     Ok(OpenedBlock { dir: dir.path().to_owned(), _fetched: Some(dir) })
+}
+
+async fn download(store: &dyn ObjectStore, object: ObjectMeta, path: PathBuf) -> anyhow::Result<()> {
+    let mut file = tokio::fs::File::create(&path).await?;
+    for start in (0..object.size).step_by(REQUEST_BYTES_MAX as usize) {
+        let range = start..object.size.min(start + REQUEST_BYTES_MAX);
+        let options = GetOptions::default().with_range(Some(range));
+        let mut pieces = store.get_opts(&object.location, options).await?.into_stream();
+        while let Some(piece) = pieces.try_next().await? {
+            file.write_all(&piece).await?;
+        }
+    }
+    Ok(file.flush().await?)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use model::{BlockId, BlockRange, LabelSet, Samples, TimestampMs};
+    use object_store::memory::InMemory;
+    use object_store::throttle::{ThrottleConfig, ThrottledStore};
     use tsdb::{BlockWriter, TsdbBlock};
 
     use super::*;
@@ -252,6 +267,28 @@ mod tests {
             let mut samples = Samples::default();
             cursor.read(&entry, model::TimeRange::ALL, &mut samples).expect("undamaged");
             assert_eq!(samples.len(), 1);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_limited_number_of_files_is_downloaded_at_once() {
+        let wait_get_per_call = Duration::from_secs(60);
+        let config = ThrottleConfig { wait_get_per_call, ..ThrottleConfig::default() };
+        let store = ThrottledStore::new(InMemory::new(), config);
+        let mut files: Vec<(String, Vec<u8>)> = (0..2 * FILES_IN_FLIGHT)
+            .map(|number| (format!("chunks/{number:06}"), vec![7; number + 1]))
+            .collect();
+        // This one begins in the third round, and takes two requests.
+        let large = [vec![1; REQUEST_BYTES_MAX as usize], vec![2; 3]].concat();
+        files.extend([("index".to_owned(), large), (TOMBSTONES_FILE.to_owned(), Vec::new())]);
+        for (name, bytes) in &files {
+            store.put(&Key::from(format!("block/{name}")), bytes.clone().into()).await.expect("memory");
+        }
+        let began = tokio::time::Instant::now();
+        let opened = fetch(&store, "block").await.expect("it is there");
+        assert_eq!(began.elapsed().as_secs() / wait_get_per_call.as_secs(), 4);
+        for (name, bytes) in &files {
+            assert!(fs::read(opened.dir.join(name)).expect("downloaded") == *bytes, "{name}");
         }
     }
 
