@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use bucket::MemoryBucket;
 use counters::CountingService;
 pub use counters::RequestCounters;
-pub use faults::{FaultSwitches, PutConditions};
+pub use faults::{FaultSwitches, PutConditions, ResponseFault};
 
 /// The one bucket.
 pub const BUCKET: &str = "norn-test";

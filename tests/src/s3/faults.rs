@@ -1,6 +1,6 @@
 //! Faults that a test switches on and off while the server runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -19,6 +19,20 @@ pub struct FaultSwitches {
     is_full: AtomicBool,
     /// The paths of archived objects.
     archived: Mutex<BTreeSet<String>>,
+    next_responses: Mutex<VecDeque<ResponseFault>>,
+}
+
+/// What goes wrong with one response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ResponseFault {
+    /// The connection closes after half of the body.
+    Cut,
+    /// Nothing follows half of the body.
+    Stall,
+    /// The second half of the body comes at one byte a second.
+    Trickle,
+    /// The request is not carried out, and is answered with status 400 and this error code.
+    BadRequest(&'static str),
 }
 
 /// How a server treats the conditions of a PUT.
@@ -86,8 +100,19 @@ impl FaultSwitches {
         self.archived.lock().len()
     }
 
+    /// Gives each of the next responses one of these faults, in order.
+    pub fn spoil_next(&self, faults: &[ResponseFault]) {
+        self.next_responses.lock().extend(faults);
+    }
+
+    /// Returns how many faults of [`FaultSwitches::spoil_next`] no request has met yet.
+    pub fn spoiled_left(&self) -> usize {
+        self.next_responses.lock().len()
+    }
+
     /// Switches everything off.
     pub fn clear(&self) {
+        self.next_responses.lock().clear();
         self.is_full.store(false, Ordering::SeqCst);
         self.archived.lock().clear();
         self.slow_next.store(0, Ordering::SeqCst);
@@ -134,6 +159,10 @@ impl FaultSwitches {
 
     pub(super) fn take_slow_down(&self) -> bool {
         self.slow_all.load(Ordering::SeqCst) || take(&self.slow_next)
+    }
+
+    pub(super) fn take_response_fault(&self) -> Option<ResponseFault> {
+        self.next_responses.lock().pop_front()
     }
 
     pub(super) fn take_drop(&self) -> bool {

@@ -2,9 +2,14 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
-use http::{Method, Request};
-use hyper::body::Incoming;
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use http::header::CONTENT_LENGTH;
+use http::{Method, Request, StatusCode};
+use http_body_util::StreamBody;
+use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -17,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::counters::CountedRequest;
 use super::operations::BucketOperations;
-use super::{ACCESS_KEY, SECRET_KEY, ServerParts};
+use super::{ACCESS_KEY, ResponseFault, SECRET_KEY, ServerParts};
 
 /// Returns what the server's thread runs; everything that can fail is done before.
 pub(super) fn prepare(
@@ -82,10 +87,41 @@ async fn respond(
     if is_put && shared.faults.refuses_put(request.headers()) {
         return s3_error!(AccessDenied).to_http_response().map_err(|error| HttpError::new(Box::new(error)));
     }
+    let fault = shared.faults.take_response_fault();
+    if let Some(ResponseFault::BadRequest(code)) = fault {
+        let mut response = HttpResponse::new(Body::from(format!("<Error><Code>{code}</Code></Error>")));
+        *response.status_mut() = StatusCode::BAD_REQUEST;
+        return Ok(response);
+    }
     let response = service.call(request.map(Body::from)).await?;
     if is_put && response.status().is_success() && shared.faults.take_drop() {
         shared.counting.add(CountedRequest::Dropped, 1);
         return Err(HttpError::new("dropped after commit, as the test wished".into()));
     }
-    Ok(response)
+    match fault {
+        Some(fault) => spoil_body(response, fault).await,
+        None => Ok(response),
+    }
+}
+
+/// Sends the first half of a body, and the second as the fault says.
+async fn spoil_body(response: HttpResponse, fault: ResponseFault) -> Result<HttpResponse, HttpError> {
+    let (mut head, body) = response.into_parts();
+    let mut first = http_body_util::BodyExt::collect(body).await.map_err(HttpError::new)?.to_bytes();
+    head.headers.insert(CONTENT_LENGTH, first.len().into());
+    let second = first.split_off(first.len() / 2);
+    let rest = stream::iter(second).then(move |byte| async move {
+        match fault {
+            ResponseFault::Trickle => tokio::time::sleep(Duration::from_secs(1)).await,
+            ResponseFault::Stall => std::future::pending::<()>().await,
+            ResponseFault::Cut | ResponseFault::BadRequest(_) => {
+                // The first half is sent meanwhile.
+                tokio::task::yield_now().await;
+                return Err(io::Error::other("cut, as the test wished"));
+            }
+        }
+        Ok(Bytes::from(vec![byte]))
+    });
+    let frames = stream::iter([Ok(first)]).chain(rest).map_ok(Frame::data);
+    Ok(HttpResponse::from_parts(head, Body::http_body_unsync(StreamBody::new(frames))))
 }

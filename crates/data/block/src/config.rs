@@ -3,8 +3,10 @@
 //! Source of the keys: Thanos `docs/storage.md`. Unsupported options are refused by name, so that a file copied
 //! from a Thanos fleet either works as written or says why not.
 
+mod body;
 mod keys;
 mod region;
+mod response;
 mod thanos;
 mod transport;
 mod upload;

@@ -2,6 +2,8 @@
 //!
 //! - A read without a response after [`HEDGE_AFTER`] is sent again on a new connection, a few times. The first attempt goes on, so a slow bucket
 //!   still works. Writes are never sent twice here.
+//! - A listing or a refusal counts as a response once it is complete: see `response`. The body of an object is passed on as it
+//!   arrives, and is hedged if it stops or trickles: see `body`.
 //! - A hedge that is refused does not win, and none is sent for [`OVERLOAD_PAUSE`] after the store said that it is overloaded.
 //! - When a hedge wins, or a request times out, the idle connections are closed: they may lead to the same dead server.
 //!   They are also closed after 401, 403 and 5xx, when `ca_file` changes, and with age.
@@ -12,25 +14,29 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{StreamExt as _, TryFutureExt as _};
+use http_body_util::BodyExt as _;
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
-    ReqwestConnector,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
+    HttpService, ReqwestConnector,
 };
 use reqwest::StatusCode;
+use reqwest::header::{ETAG, HeaderValue};
 use service::files::FollowedValue;
 use service::tcp::{CONNECTION_AGE_MAX, ends_connection};
-use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use super::body::{BodyPieces, HedgedBody};
+use super::response::ExpectedBody;
 use super::upload::{UploadSettings, Uploader};
 
-/// How long a read waits for the start of its response before it is hedged.
-const HEDGE_AFTER: Duration = Duration::from_secs(2);
-/// How often one read is hedged: a load balancer may choose the dead server again.
-const HEDGES_PER_READ_MAX: u32 = 3;
+/// How long a read waits for its response, or for more of an object, before it is hedged.
+pub(super) const HEDGE_AFTER: Duration = Duration::from_secs(2);
+/// How often a response is hedged, and then its object: a load balancer may choose the dead server again.
+pub(super) const HEDGES_PER_READ_MAX: u32 = 3;
 /// The maximum number of hedges at once, so that a bucket that is slow for all gets little more load.
 const HEDGES_MAX: usize = 16;
 /// How long hedges wait after a status 429 or 503.
@@ -52,14 +58,14 @@ pub(super) struct TransportSettings {
     pub(super) uploads: UploadSettings,
 }
 
-/// The HTTP client of a bucket.
-#[derive(Debug)]
+/// The HTTP client of a bucket. Clones share everything.
+#[derive(Clone, Debug)]
 pub(super) struct BucketTransport {
     settings: Arc<FollowedValue<TransportSettings>>,
     /// Replacing them closes their idle connections; requests in flight go on.
-    pools: Mutex<Arc<ConnectionPools>>,
-    hedges: Semaphore,
-    overloaded_until: Mutex<Instant>,
+    pools: Arc<Mutex<Arc<ConnectionPools>>>,
+    hedges: Arc<Semaphore>,
+    overloaded_until: Arc<Mutex<Instant>>,
 }
 
 /// Clients with idle connections. Each is made at its first use, since that reads the system's certificates.
@@ -99,21 +105,23 @@ impl ConnectionPools {
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        if request.body().content_length() > SMALL_BODY_BYTES_MAX {
+        let expected = ExpectedBody::for_request(&request);
+        let response = if request.body().content_length() > SMALL_BODY_BYTES_MAX {
             let uploader =
                 self.uploads.get_or_try_init(|| Uploader::new(self.settings.uploads.clone())).await?;
-            return uploader.send(request).await;
-        }
-        self.usual
-            .get_or_try_init(|| make_client(self.settings.options.clone()))
-            .await?
-            .execute(request)
-            .await
+            uploader.send(request).await?
+        } else {
+            let client = self.usual.get_or_try_init(|| make_client(self.settings.options.clone())).await?;
+            client.execute(request).await?
+        };
+        expected.complete(response).await
     }
 
     async fn send_unpooled(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let expected = ExpectedBody::for_request(&request);
         let options = self.settings.options.clone().with_pool_max_idle_per_host(0);
-        self.unpooled.get_or_try_init(|| make_client(options)).await?.execute(request).await
+        let client = self.unpooled.get_or_try_init(|| make_client(options)).await?;
+        expected.complete(client.execute(request).await?).await
     }
 }
 
@@ -122,7 +130,8 @@ impl HttpService for BucketTransport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let pools = self.current_pools().await;
         let response = if request.method().is_safe() {
-            self.read(&pools, request).await
+            let response = self.read(&pools, &request).await;
+            response.map(|response| self.hedge_object(&pools, request, response))
         } else {
             pools.send(request).await
         };
@@ -146,9 +155,9 @@ impl BucketTransport {
         pools.usual = ReqwestConnector::default().connect(&pools.settings.options)?.into();
         Ok(HttpClient::new(Self {
             settings: Arc::new(settings),
-            pools: Mutex::new(Arc::new(pools)),
-            hedges: Semaphore::new(HEDGES_MAX),
-            overloaded_until: Mutex::new(Instant::now()),
+            pools: Arc::new(Mutex::new(Arc::new(pools))),
+            hedges: Arc::new(Semaphore::new(HEDGES_MAX)),
+            overloaded_until: Arc::new(Mutex::new(Instant::now())),
         }))
     }
 
@@ -164,14 +173,18 @@ impl BucketTransport {
     async fn read(
         &self,
         pools: &Arc<ConnectionPools>,
-        request: HttpRequest,
+        request: &HttpRequest,
     ) -> Result<HttpResponse, HttpError> {
         let hedges = async {
             let mut open = FuturesUnordered::new();
             let mut sent = 0;
             loop {
+                let next_turn = async {
+                    tokio::time::sleep(HEDGE_AFTER).await;
+                    self.wait_for_permit().await
+                };
                 tokio::select! {
-                    permit = self.wait_for_hedge(), if sent < HEDGES_PER_READ_MAX => {
+                    permit = next_turn, if sent < HEDGES_PER_READ_MAX => {
                         open.push(self.hedge(pools, request.clone(), permit));
                         sent += 1;
                     }
@@ -184,37 +197,86 @@ impl BucketTransport {
             biased;
             response = pools.send(request.clone()) => response,
             // Hedges that fail leave the first attempt running.
-            Some(response) = hedges => {
+            Some((response, _permit)) = hedges => {
                 self.discard(pools);
                 Ok(response)
             }
         }
     }
 
-    /// Returns when a read may send its next hedge.
-    async fn wait_for_hedge(&self) -> SemaphorePermit<'_> {
-        loop {
-            tokio::time::sleep(HEDGE_AFTER).await;
-            let permit = self.hedges.acquire().await.expect("the semaphore is never closed");
-            if *self.overloaded_until.lock().expect("no code panics under this lock") <= Instant::now() {
-                return permit;
+    /// Lets hedges complete the body of a response, if that is an object.
+    fn hedge_object(
+        &self,
+        pools: &Arc<ConnectionPools>,
+        request: HttpRequest,
+        response: HttpResponse,
+    ) -> HttpResponse {
+        let is_object = ExpectedBody::for_request(&request).is_object(response.status());
+        // Without an ETag nothing says that a hedge has the same bytes.
+        let Some(version) = find_version(&response).filter(|_| is_object) else { return response };
+        let send_hedge = {
+            let transport = self.clone();
+            let pools = Arc::clone(pools);
+            move || {
+                let pieces =
+                    transport.clone().hedge_body(Arc::clone(&pools), request.clone(), version.clone());
+                pieces.try_flatten_stream().boxed()
             }
+        };
+        let transport = self.clone();
+        let pools = Arc::clone(pools);
+        let (head, body) = response.into_parts();
+        let hedged = HedgedBody::new(body.bytes_stream(), send_hedge, move || transport.discard(&pools));
+        let body = reqwest::Body::wrap_stream(hedged.into_pieces())
+            .map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error));
+        HttpResponse::from_parts(head, HttpResponseBody::new(body))
+    }
+
+    /// Reads an object again, unless it has changed.
+    async fn hedge_body(
+        self,
+        pools: Arc<ConnectionPools>,
+        request: HttpRequest,
+        version: (StatusCode, HeaderValue),
+    ) -> Result<BodyPieces, HttpError> {
+        let permit = self.wait_for_permit().await;
+        match self.hedge(&pools, request, permit).await {
+            Some((response, permit)) if find_version(&response).as_ref() == Some(&version) => {
+                let pieces = response.into_body().bytes_stream().inspect(move |_| {
+                    let _held_until_the_end = &permit;
+                });
+                Ok(pieces.boxed())
+            }
+            _ => Err(HttpError::new_boxed(HttpErrorKind::Interrupted, "the hedge got no such object".into())),
         }
     }
 
-    /// Returns the response, unless the hedge fails or is refused.
+    /// Returns when another hedge may be sent.
+    async fn wait_for_permit(&self) -> OwnedSemaphorePermit {
+        loop {
+            let permit =
+                Arc::clone(&self.hedges).acquire_owned().await.expect("the semaphore is never closed");
+            if *self.overloaded_until.lock().expect("no code panics under this lock") <= Instant::now() {
+                return permit;
+            }
+            drop(permit);
+            tokio::time::sleep(HEDGE_AFTER).await;
+        }
+    }
+
+    /// Returns the response and the permit, unless the hedge fails or is refused.
     async fn hedge(
         &self,
         pools: &ConnectionPools,
         request: HttpRequest,
-        _permit: SemaphorePermit<'_>,
-    ) -> Option<HttpResponse> {
+        permit: OwnedSemaphorePermit,
+    ) -> Option<(HttpResponse, OwnedSemaphorePermit)> {
         let response = pools.send_unpooled(request).await.ok()?;
         let status = response.status();
         self.note_overload(status);
         let is_refusal = ends_connection(status)
             || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
-        (!is_refusal).then_some(response)
+        (!is_refusal).then_some((response, permit))
     }
 
     fn note_overload(&self, status: StatusCode) {
@@ -228,10 +290,15 @@ impl BucketTransport {
     fn discard(&self, pools: &Arc<ConnectionPools>) {
         let mut current = self.pools.lock().expect("no code panics under this lock");
         if Arc::ptr_eq(&current, pools) {
-            tracing::info!("a connection to the object store was silent; closing the idle ones");
+            tracing::info!("a connection to the object store was silent or slow; closing the idle ones");
             *current = Arc::new(ConnectionPools::new(self.settings.get()));
         }
     }
+}
+
+/// Returns what two responses to one request have in common if their bodies are equal.
+fn find_version(response: &HttpResponse) -> Option<(StatusCode, HeaderValue)> {
+    Some((response.status(), response.headers().get(ETAG)?.clone()))
 }
 
 async fn make_client(options: ClientOptions) -> Result<HttpClient, HttpError> {
