@@ -7,6 +7,7 @@ mod addresses;
 mod heartbeats;
 mod service;
 mod transport;
+mod wrong_node;
 
 pub use addresses::PeerAddresses;
 pub use service::RaftService;

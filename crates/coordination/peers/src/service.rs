@@ -14,15 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::heartbeats::{HEARTBEATS_MAX, gathered};
-
-/// How the refusals of a message for another node end. Senders know them by these words, which all releases use.
-const OTHER_CLUSTER: &str = "this node belongs to another cluster";
-const OTHER_NODE: &str = "the address was reassigned";
-
-/// Returns whether a call was refused because it reached another node than it was meant for.
-pub(crate) fn is_from_wrong_node(refusal: &Status) -> bool {
-    [OTHER_CLUSTER, OTHER_NODE].iter().any(|words| refusal.message().ends_with(words))
-}
+use crate::wrong_node::WrongNode;
 
 /// Passes messages to the groups of this node.
 #[derive(Clone)]
@@ -97,12 +89,10 @@ impl RaftService {
 
     fn check(&self, bootstrap_id: u64, other: u64) -> Result<(), Status> {
         if bootstrap_id != self.bootstrap_id {
-            return Err(status(ErrorKind::Invalid, OTHER_CLUSTER));
+            return Err(WrongNode::OtherCluster.into());
         }
         if other != self.node.0 {
-            let node = self.node;
-            let message = format!("this is node {node}, not node {other}: {OTHER_NODE}");
-            return Err(status(ErrorKind::Invalid, message));
+            return Err(WrongNode::OtherNode { reached: self.node, meant: NodeId(other) }.into());
         }
         Ok(())
     }

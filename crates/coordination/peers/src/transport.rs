@@ -21,7 +21,7 @@ use tonic::{Response, Status};
 
 use crate::PeerAddresses;
 use crate::heartbeats::HeartbeatLink;
-use crate::service::is_from_wrong_node;
+use crate::wrong_node::is_from_wrong_node;
 
 type HeartbeatLinks = Mutex<BTreeMap<NodeId, Arc<HeartbeatLink>>>;
 
