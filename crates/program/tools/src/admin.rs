@@ -10,6 +10,7 @@ pub(crate) mod tables;
 mod top;
 mod verify;
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Duration;
 
@@ -140,22 +141,36 @@ impl AdminClient<'_> {
     async fn transfer(&self, flags: &LeadFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
         let shard = ShardId(flags.shard);
         let deadline = Instant::now() + LEAD_TIMEOUT;
-        while Instant::now() < deadline {
+        let mut given_away = BTreeSet::new();
+        let (target, state, is_done) = loop {
             // The planner may act between two commands, so each round plans anew.
             let state = self.contact.state().await?;
             let target = ingester(&state, &flags.node)?;
             let changes = plan_transfer(&state, shard, target)?;
-            if changes.is_empty() && self.is_leader(&state, shard, target.node).await {
-                writeln!(out, "{} leads shard {shard}", flags.node)?;
-                return Ok(());
+            let is_done = changes.is_empty() && self.is_leader(&state, shard, target.node).await;
+            if is_done || Instant::now() >= deadline {
+                break (target.node, state, is_done);
             }
             for (changed, node) in changes {
                 self.contact.propose(&state, &ControlCommand::PreferLeader { shard: changed, node }).await?;
-                if let Some(successor) = state.members.get(&node).filter(|_| changed != shard) {
-                    writeln!(out, "{} takes shard {changed} in exchange", successor.name)?;
+                if changed != shard {
+                    given_away.insert(changed);
                 }
             }
             tokio::time::sleep(ROUND).await;
+        };
+        // A round may repeat an exchange, and the planner may pass the shard on, so only the outcome is printed.
+        for given in given_away {
+            let preferred =
+                state.shard_map.shards.get(&given).and_then(|placement| placement.replicas.first());
+            let successor = preferred.and_then(|node| state.members.get(node));
+            if let Some(successor) = successor.filter(|successor| successor.node != target) {
+                writeln!(out, "{} takes shard {given} in exchange", successor.name)?;
+            }
+        }
+        if is_done {
+            writeln!(out, "{} leads shard {shard}", flags.node)?;
+            return Ok(());
         }
         let text = format!(
             "{} is preferred as leader of shard {shard} and does not lead yet: see norn admin lag, and norn top for slow disks",
