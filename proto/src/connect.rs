@@ -150,6 +150,8 @@ struct KeptChannel {
     /// When it was last asked for; `None` for services of this process and redirects, which are always kept.
     used_at: Option<Instant>,
     created_at: Instant,
+    /// How many channels to this address were dropped because they reached the wrong node.
+    drops: u64,
 }
 
 impl Default for Connector {
@@ -189,7 +191,7 @@ impl Connector {
 
     /// Sends calls to `address` over `channel` from now on.
     pub fn redirect(&self, address: &str, channel: Channel) {
-        let kept = KeptChannel { channel, used_at: None, created_at: Instant::now() };
+        let kept = KeptChannel { channel, used_at: None, created_at: Instant::now(), drops: 0 };
         self.channels.lock().expect("no code panics under this lock").insert(address.to_owned(), kept);
     }
 
@@ -212,10 +214,20 @@ impl Connector {
         let is_due = |kept: &KeptChannel| {
             kept.used_at.is_some() && now.duration_since(kept.created_at) >= WRONG_CHANNEL_AGE_MIN
         };
-        if channels.get(address).is_some_and(is_due) {
-            channels.remove(address);
+        // The address was valid when it was first dialled.
+        if let Some(kept) = channels.get_mut(address)
+            && is_due(kept)
+            && let Ok(channel) = (self.dial)(address)
+        {
+            *kept = KeptChannel { channel, used_at: Some(now), created_at: now, drops: kept.drops + 1 };
             tracing::warn!(address, refusal, "a connection reached the wrong node; connecting again");
         }
+    }
+
+    /// Returns a number that changes when the channel to an address is dropped. The owner of a lasting stream then opens a new one.
+    pub fn count_drops(&self, address: &str) -> u64 {
+        let channels = self.channels.lock().expect("no code panics under this lock");
+        channels.get(address).map_or(0, |kept| kept.drops)
     }
 
     fn channel_at(&self, address: &str, now: Instant) -> Result<Channel, AddressError> {
@@ -229,7 +241,7 @@ impl Connector {
         let channel = (self.dial)(address)?;
         channels.insert(
             address.to_owned(),
-            KeptChannel { channel: channel.clone(), used_at: Some(now), created_at: now },
+            KeptChannel { channel: channel.clone(), used_at: Some(now), created_at: now, drops: 0 },
         );
         Ok(channel)
     }

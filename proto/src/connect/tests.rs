@@ -214,5 +214,6 @@ fn a_channel_to_the_wrong_node_is_dialed_again_but_not_for_each_call() {
         connector.drop_wrong_channel_at("ingester-1:9095", "this is node 3", now);
         drop(connector.channel_at("ingester-1:9095", now).unwrap());
         assert_eq!(*dials.lock().unwrap(), expected, "at second {second}");
+        assert_eq!(connector.count_drops("ingester-1:9095") + 1, expected);
     }
 }

@@ -170,6 +170,7 @@ impl DataNodes {
             Err(CallError::Local(error)) => return LeaderAttempt::Final(error),
             Err(CallError::Status(status)) => status,
         };
+        self.session.paths().note_refusal(&address, &status);
         if !is_retryable(&status) {
             let text = format!("shard {shard} at {address}: {}", status.message());
             return LeaderAttempt::Final(StorageError::with_source(kind_of(&status), text, status));

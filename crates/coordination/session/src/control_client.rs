@@ -226,8 +226,10 @@ impl ControlClient {
                     response = response => response,
                     () = self.paths.replaced(&path) => return LeaderAttempt::Retry("link failed".to_owned()),
                 };
-                if matches!(&response, Ok(Err(status)) if is_unreachable(status)) {
-                    self.paths.suspect(&address);
+                match &response {
+                    Ok(Err(status)) if is_unreachable(status) => self.paths.suspect(&address),
+                    Ok(Err(status)) => self.paths.note_refusal(&address, status),
+                    _ => {}
                 }
                 judge(response)
             }

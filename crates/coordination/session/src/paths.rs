@@ -6,6 +6,9 @@
 //!
 //! A probe waits for no disk and no majority, so a slow peer keeps its direct link. If nothing answers, the peer itself is
 //! away, and callers find another one.
+//!
+//! The response also says who has answered. A connection that reaches another process, which has got the peer's former IP, is
+//! dropped: it would never break by itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -14,12 +17,15 @@ use std::time::Duration;
 use cluster::{ClusterLevel, ControlState, MemberRole, rendezvous};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use model::{ErrorKind, NodeId};
 use parking_lot::Mutex;
 use proto::connect::{AddressError, Channel, Connector};
 use proto::control::StatusRequest;
 use proto::control::control_client::ControlClient;
+use proto::error::{is_unreachable, kind_of_status, leader_address};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
 use tracing::{info, warn};
 
 use crate::ClusterSession;
@@ -49,6 +55,34 @@ pub struct PeerPaths {
 pub struct PeerPath {
     peer: String,
     relay: Option<String>,
+    /// Makes the path another one once its connection is dropped, so that no stream stays on that.
+    drops: u64,
+}
+
+/// Who has answered a probe.
+#[derive(Clone, Copy, Debug)]
+enum Responder {
+    /// One that is starting says 0, which is no member.
+    Ingester(NodeId),
+    OtherRole,
+}
+
+impl Responder {
+    /// Says who has answered, if the state shows that it is not the member at this address.
+    fn describe_if_wrong(self, address: &str, state: &ControlState) -> Option<String> {
+        let owners: Vec<_> = state.members.values().filter(|member| member.grpc_address == address).collect();
+        let owner = &owners.first()?.name;
+        match self {
+            Self::Ingester(node) => {
+                let other = state.members.get(&node).filter(|member| member.grpc_address != address)?;
+                Some(format!("this is {}, not {owner}", other.name))
+            }
+            Self::OtherRole => {
+                let is_of_ingester = owners.iter().all(|member| member.role == MemberRole::Ingester);
+                is_of_ingester.then(|| format!("this is no ingester, so it is not {owner}"))
+            }
+        }
+    }
 }
 
 impl PeerPath {
@@ -70,7 +104,13 @@ impl PeerPaths {
 
     /// Returns the present path to the peer at `host:port`.
     pub fn to(&self, peer: &str) -> PeerPath {
-        PeerPath { peer: peer.to_owned(), relay: self.relays.borrow().get(peer).cloned() }
+        let relay = self.relays.borrow().get(peer).cloned();
+        self.through(peer, relay)
+    }
+
+    fn through(&self, peer: &str, relay: Option<String>) -> PeerPath {
+        let drops = self.connector.count_drops(relay.as_deref().unwrap_or(peer));
+        PeerPath { peer: peer.to_owned(), relay, drops }
     }
 
     /// Returns the channel of a path.
@@ -88,6 +128,16 @@ impl PeerPaths {
     pub fn suspect(&self, peer: &str) {
         if self.suspects.lock().insert(peer.to_owned()) {
             self.has_suspects.notify_one();
+        }
+    }
+
+    /// Asks for a check if a refusal may come from another process than the peer: it lacks the method, or does not lead and
+    /// names no other leader.
+    pub fn note_refusal(&self, peer: &str, refusal: &Status) {
+        let is_dead_end = kind_of_status(refusal) == ErrorKind::NotLeader
+            && leader_address(refusal).is_none_or(|leader| leader == peer);
+        if is_dead_end || refusal.code() == Code::Unimplemented {
+            self.suspect(peer);
         }
     }
 
@@ -128,8 +178,9 @@ impl PeerPaths {
     /// Checks a peer for as long as it needs a relay, and returns its address.
     async fn check_until_direct(&self, peer: String, session: &ClusterSession) -> String {
         loop {
-            let relays = self.candidates(&peer, &session.state(), session);
-            let relay = self.working_relay(&peer, relays).await;
+            let state = session.state();
+            let relays = self.candidates(&peer, &state, session);
+            let relay = self.working_relay(&peer, relays, &state).await;
             let is_direct = relay.is_none();
             self.set_relay(&peer, relay, session);
             sleep(CHECK_PAUSE).await;
@@ -156,13 +207,13 @@ impl PeerPaths {
     }
 
     /// Returns the relay that answers first; `None` if the direct link does, or nothing.
-    async fn working_relay(&self, peer: &str, relays: Vec<String>) -> Option<String> {
+    async fn working_relay(&self, peer: &str, relays: Vec<String>, state: &ControlState) -> Option<String> {
         if relays.is_empty() {
             return None;
         }
         let mut probes = FuturesUnordered::new();
         for (position, relay) in (0..).zip(std::iter::once(None).chain(relays.into_iter().map(Some))) {
-            probes.push(self.probe(PeerPath { peer: peer.to_owned(), relay }, HEAD_START * position));
+            probes.push(self.probe(self.through(peer, relay), HEAD_START * position, state));
         }
         while let Some(probed) = probes.next().await {
             if let Some(path) = probed {
@@ -173,13 +224,22 @@ impl PeerPaths {
     }
 
     /// Returns the path if the peer answers on it.
-    async fn probe(&self, path: PeerPath, delay: Duration) -> Option<PeerPath> {
+    async fn probe(&self, path: PeerPath, delay: Duration, state: &ControlState) -> Option<PeerPath> {
         sleep(delay).await;
         let mut client = ControlClient::new(self.channel(&path).ok()?);
         let response = timeout(PROBE_TIMEOUT, client.status(StatusRequest {})).await.ok()?;
-        // Other roles than ingesters lack this method, and their refusal shows as much as a response.
-        let is_unreachable = response.is_err_and(|status| proto::error::is_unreachable(&status));
-        (!is_unreachable).then_some(path)
+        let responder = match response {
+            Ok(response) => Responder::Ingester(NodeId(response.into_inner().node)),
+            Err(status) if is_unreachable(&status) => return None,
+            // Other roles than ingesters lack this method, and their refusal shows as much as a response.
+            Err(status) if status.code() == Code::Unimplemented => Responder::OtherRole,
+            Err(_) => return Some(path),
+        };
+        let Some(stranger) = responder.describe_if_wrong(&path.peer, state) else { return Some(path) };
+        if path.is_direct() {
+            self.connector.drop_wrong_channel(&path.peer, &stranger);
+        }
+        None
     }
 
     fn set_relay(&self, peer: &str, relay: Option<String>, session: &ClusterSession) {
@@ -198,6 +258,46 @@ impl PeerPaths {
                 info!(peer, "calling a peer directly again");
                 self.relays.send_modify(|relays| drop(relays.remove(peer)));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::{ClusterSettings, ControlCommand};
+
+    use super::Responder::{Ingester, OtherRole};
+    use super::*;
+
+    #[test]
+    fn a_responder_is_wrong_only_if_the_state_shows_it() {
+        let mut state = ControlState::default();
+        state
+            .apply(ControlCommand::Establish { settings: ClusterSettings::default(), ingesters: Vec::new() });
+        for (name, role) in
+            [("a", MemberRole::Ingester), ("b", MemberRole::Ingester), ("g", MemberRole::Gateway)]
+        {
+            state.apply(ControlCommand::Join {
+                name: name.to_owned(),
+                role,
+                zone: String::new(),
+                grpc_address: format!("{name}:1"),
+                http_address: String::new(),
+                disk_id: name.to_owned(),
+                claimed: None,
+            });
+        }
+        for (address, responder, expected) in [
+            ("a:1", Ingester(NodeId(1)), None),
+            ("a:1", Ingester(NodeId(2)), Some("this is b, not a")),
+            ("a:1", Ingester(NodeId(0)), None),
+            ("a:1", OtherRole, Some("this is no ingester, so it is not a")),
+            ("g:1", OtherRole, None),
+            ("g:1", Ingester(NodeId(1)), Some("this is a, not g")),
+            ("seed:1", Ingester(NodeId(2)), None),
+        ] {
+            let found = responder.describe_if_wrong(address, &state);
+            assert_eq!(found.as_deref(), expected, "{responder:?} at {address}");
         }
     }
 }

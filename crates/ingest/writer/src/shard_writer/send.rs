@@ -181,7 +181,17 @@ impl ShardWriter {
             paths.suspect(address);
             return LeaderAttempt::Retry("connection broke".to_owned());
         };
-        classify_response(address, shard, response)
+        let attempt = classify_response(address, shard, response);
+        let is_dead_end = match &attempt {
+            LeaderAttempt::Redirect(leader) => leader == address,
+            LeaderAttempt::Retry(_) => true,
+            LeaderAttempt::Done(_) | LeaderAttempt::Final(_) => false,
+        };
+        if is_dead_end {
+            // Another ingester may answer at this address, and would refuse for as long as the stream lasts.
+            paths.suspect(address);
+        }
+        attempt
     }
 
     /// Returns the level whose compression a batch gets. Only a shard with replicas spans zones, where bytes cost money.
