@@ -1,17 +1,19 @@
 //! Network partitions and notifications: the side with the majority notifies, the other one is silent, and the loss of
-//! the majority is itself reported.
+//! the majority is itself reported. So is a disk that hangs.
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::harness::{
-    ApiClient, FaultsCluster, INGESTERS, NetworkLab, PROCESSES, ProcessHost, WebhookInbox, now_ms, tell,
-    until,
+    ApiClient, ClusterLoad, ClusterOptions, FaultSwitch, FaultsCluster, INGESTERS, NetworkLab, PROCESSES,
+    ProcessHost, WebhookInbox, now_ms, tell, until,
 };
 
 const OUTAGE: &str = "NornControlGroupUnavailable";
+const REDUNDANCY_LOST: &str = "NornRedundancyLost";
 
 /// Returns a host for another process beside an ingester.
 fn beside(host: &ProcessHost) -> ProcessHost {
@@ -155,4 +157,58 @@ fn a_parted_network_is_told_once_and_a_lost_majority_soon() {
         let firing = about(&inbox, OUTAGE).into_iter().filter(|message| message["status"] == "firing");
         assert_eq!(firing.count(), 2, "neither process knows whether the other is left");
     });
+}
+
+/// With the usual `replace_after` of five minutes, the page has six.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute, and checks times"]
+async fn a_hung_disk_pages_and_is_rebuilt_while_nobody_waits_ten_seconds() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let inbox = WebhookInbox::start().await;
+    configure(dir.path(), &inbox);
+    let mut hosts = ProcessHost::local(PROCESSES + 2);
+    let [spare, notifier] = [(); 2].map(|()| hosts.pop().expect("two more than the cluster needs"));
+    let replace_after = Duration::from_secs(10);
+    let options = ClusterOptions { replace_after, ..ClusterOptions::default() };
+    let mut cluster = FaultsCluster::start_as(options, dir.path(), hosts).await;
+    cluster.add_alertmanager("am-0", notifier).await;
+    let spare = cluster.add_ingester("ingester-3", spare).await;
+    until("the share of the fourth ingester", async || {
+        let groups = cluster.status(spare).await?.groups;
+        if groups.len() > 2 { Ok(()) } else { Err(format!("{groups:?}")) }
+    })
+    .await;
+    cluster.agree().await;
+    let load = ClusterLoad::start(&cluster);
+    load.writable_since(load.now()).await;
+
+    let hung = cluster.leader(1).await;
+    let name = format!("ingester-{}", if hung == spare { INGESTERS } else { hung });
+    let hung_ms = now_ms();
+    cluster.switch(hung, FaultSwitch::SyncDelayMs, 3_600_000);
+    let cause = format!("{name} has a hung disk");
+    let paged_ms = until("a page that names the disk", async || {
+        let mut messages = inbox.got().into_iter();
+        let page = messages.find(|got| {
+            got.body["commonLabels"]["alertname"] == REDUNDANCY_LOST && got.body.to_string().contains(&cause)
+        });
+        page.map(|got| got.at_ms).ok_or_else(|| format!("{:?}", inbox.got()))
+    })
+    .await;
+    until("shards without that ingester", async || {
+        let shards = cluster.operate(&["admin", "shards"]).await?;
+        if shards.contains(&name) || shards.contains("changing") { Err(shards) } else { Ok(()) }
+    })
+    .await;
+    let [paged, rebuilt] = [paged_ms, now_ms()].map(|at_ms| Duration::from_millis((at_ms - hung_ms) as u64));
+    notified(&inbox, REDUNDANCY_LOST, "resolved").await;
+    load.writable_since(load.now()).await;
+
+    let summary = load.finish(&cluster).await;
+    let waits = [summary.write_wait_max, summary.read_wait_max];
+    tell(format_args!(
+        "faults: a hung disk: paged after {paged:.1?}, rebuilt after {rebuilt:.1?}, longest push and query {waits:.1?}; {summary}"
+    ));
+    assert!(paged < replace_after + Duration::from_secs(60), "the page came after {paged:?}");
+    assert!(waits.iter().all(|wait| *wait < Duration::from_secs(10)), "a push and a query waited {waits:?}");
 }

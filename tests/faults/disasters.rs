@@ -10,7 +10,7 @@ use crate::harness::{
 };
 
 /// Short windows that soon become blocks.
-const SHAPE: ClusterOptions = ClusterOptions { block_duration: "5s", split_series: 0, ships_logs: true };
+const SHAPE: ClusterOptions = ClusterOptions { block_duration: "5s", ..ClusterOptions::USUAL };
 /// Enough series to reach every shard.
 const SERIES: usize = 48;
 /// The ingester whose disk is left.

@@ -7,7 +7,8 @@ use crate::harness::{
 };
 
 /// The 64 series of the load are about 21 per shard: each shard is split once.
-const SHAPE: ClusterOptions = ClusterOptions { block_duration: "10s", split_series: 12, ships_logs: true };
+const SHAPE: ClusterOptions =
+    ClusterOptions { block_duration: "10s", split_series: 12, ..ClusterOptions::USUAL };
 
 /// Waits until this many shards own slots, and returns the total number of shards.
 async fn owners(cluster: &FaultsCluster, count: u32) -> usize {

@@ -9,7 +9,7 @@ use crate::harness::{
 /// Jump of a clock; more than samples may be ahead.
 const HOUR_MS: i64 = 3_600_000;
 /// Short windows that soon become blocks.
-const SHAPE: ClusterOptions = ClusterOptions { block_duration: "5s", split_series: 0, ships_logs: true };
+const SHAPE: ClusterOptions = ClusterOptions { block_duration: "5s", ..ClusterOptions::USUAL };
 /// Length of the windows, ms.
 const WINDOW_MS: i64 = 5000;
 

@@ -38,11 +38,22 @@ pub(crate) struct ClusterOptions {
     pub(crate) split_series: u64,
     /// Whether leaders copy their logs to the bucket.
     pub(crate) ships_logs: bool,
+    /// How long an ingester may be away before its replicas are rebuilt.
+    pub(crate) replace_after: Duration,
+}
+
+impl ClusterOptions {
+    pub(crate) const USUAL: Self = Self {
+        block_duration: "2h",
+        split_series: 0,
+        ships_logs: true,
+        replace_after: Duration::from_secs(300),
+    };
 }
 
 impl Default for ClusterOptions {
     fn default() -> Self {
-        Self { block_duration: "2h", split_series: 0, ships_logs: true }
+        Self::USUAL
     }
 }
 
@@ -307,10 +318,12 @@ impl FaultsCluster {
             .iter()
             .map(|node| format!("{{name: {}, address: \"{}\"}}", node.name, node.host.grpc))
             .collect();
-        let ClusterOptions { block_duration, split_series, ships_logs } = self.shape;
+        let ClusterOptions { block_duration, split_series, ships_logs, replace_after } = self.shape;
+        let replace_after = replace_after.as_secs();
         let shipping = if ships_logs { "" } else { ", log_shipping_interval: 0s" };
         let text = format!(
-            "norn:\n  cluster: {{name: faults, shards: {SHARDS}, split_series: {split_series}, ingesters: [{}]}}\n  \
+            "norn:\n  cluster: {{name: faults, shards: {SHARDS}, split_series: {split_series}, \
+             replace_after: {replace_after}s, ingesters: [{}]}}\n  \
              node: {{name: {name}, zone: {name}, grpc_listen_address: \"{}\", http_listen_address: \"{}\"}}\n  \
              storage: {{path: \"{}\", block_duration: {block_duration}{shipping}}}\n  \
              objstore: {{type: FILESYSTEM, config: {{directory: \"{}\"}}}}\n",

@@ -61,6 +61,8 @@ struct WriterProgress {
     /// When the last acknowledged request was sent for the first time.
     sent: HistoryMoment,
     acknowledged: HistoryMoment,
+    /// The longest time from the first attempt of a request to its acknowledgement.
+    wait_max: Duration,
 }
 
 /// Prefix with which the client reports warnings; they are judged here.
@@ -77,6 +79,8 @@ struct ReadStatistics {
     failing: Option<(HistoryMoment, String)>,
     /// Duration of each outage, and the error of its first query.
     outages: Vec<(Duration, String)>,
+    /// The longest time until an answer, failed attempts included.
+    wait_max: Duration,
 }
 
 impl ClusterLoad {
@@ -137,6 +141,7 @@ impl ClusterLoad {
         cluster.agree().await;
         let history = self.shared.history.lock();
         let reads = self.shared.reads.lock();
+        let writers = self.shared.writers.lock();
         LoadSummary {
             acknowledged: history.acknowledged(),
             refusals: RepeatedRequests(self.shared.refusals.lock().clone()),
@@ -144,6 +149,8 @@ impl ClusterLoad {
             reads_old: reads.old,
             reads_failed: reads.failed,
             outage: reads.outages.iter().max().cloned(),
+            write_wait_max: writers.values().map(|writer| writer.wait_max).max().unwrap_or_default(),
+            read_wait_max: reads.wait_max,
         }
     }
 
@@ -190,11 +197,14 @@ pub(crate) struct LoadSummary {
     pub(crate) reads_failed: usize,
     /// Longest outage for a reader, and the error of its first query.
     pub(crate) outage: Option<(Duration, String)>,
+    /// The longest waits for an acknowledgement and for an answer, failed attempts included.
+    pub(crate) write_wait_max: Duration,
+    pub(crate) read_wait_max: Duration,
 }
 
 impl Display for LoadSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { acknowledged, refusals, reads, reads_old, reads_failed, outage } = self;
+        let Self { acknowledged, refusals, reads, reads_old, reads_failed, outage, .. } = self;
         write!(f, "{acknowledged} samples acknowledged and found, {refusals}, ")?;
         write!(f, "{reads} queries answered, {reads_old} with a warning")?;
         match outage {
@@ -234,7 +244,10 @@ impl LoadShared {
             let acknowledged = self.now();
             let mut history = self.history.lock();
             streams.for_each(|stream| history.acknowledge(stream, number, acknowledged));
-            self.writers.lock().insert(writer, WriterProgress { sent, acknowledged });
+            let mut writers = self.writers.lock();
+            let progress = writers.entry(writer).or_default();
+            let wait_max = progress.wait_max.max(Duration::from_micros(acknowledged.0 - sent.0));
+            *progress = WriterProgress { sent, acknowledged, wait_max };
         }
     }
 
@@ -305,6 +318,8 @@ impl ReadStatistics {
             _ => {
                 self.answered += 1;
                 self.old += usize::from(is_old);
+                let asked = self.failing.as_ref().map_or(began, |(since, _)| *since);
+                self.wait_max = self.wait_max.max(Duration::from_micros(ended.0 - asked.0));
                 if let Some((since, why)) = self.failing.take() {
                     self.outages.push((Duration::from_micros(ended.0 - since.0), why));
                 }
