@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 /// The usage text.
-pub(crate) const USAGE: &str = "usage: simulation [--seeds N] [--from S] [--minutes M] [--until-broken] [--lasting | --absences | --sending]
-                  | --seed S [--trace] [--logs] [--lasting | --absences | --sending | --large N] | --named
+pub(crate) const USAGE: &str = "usage: simulation [--seeds N] [--from S] [--minutes M] [--until-broken] [--lasting | --absences | --sick | --sending]
+                  | --seed S [--trace] [--logs] [--lasting | --absences | --sick | --sending | --large N] | --named
   --seeds N    runs N seeds that nobody chose, or those from --from S on
   --minutes M  runs seeds until M minutes are over
   --until-broken  ends with the first seed that breaks something
   --seed S     runs one seed; with --trace it prints everything that happens, with --logs what the product logs
   --lasting    one node, disk or link fails for long, and writes, queries and rules must go on meanwhile
   --absences   ingesters stay away until Norn has acted, another one fails, and they return in any order
+  --sick       a disk hangs for good, all disks become slow, or addresses are reused, and Norn must do the right thing
   --sending    the link to a receiver of remote write is cut while ingesters fail, and it must get every sample
   --large N    with --seed: N ingesters, a multiple of 6 up to 78, grow and lose a zone
   --named      runs the seeds that found something once";
@@ -31,6 +32,8 @@ pub(crate) enum Scenario {
     LastingFault,
     /// Absences outlast all timers, and overlap.
     LongAbsences,
+    /// Ingesters live and do not work as they should.
+    Sickness,
     /// The cluster sends from storage over a link that fails.
     Sending,
     /// This many ingesters grow and lose a zone.
@@ -92,6 +95,7 @@ pub(crate) fn read(arguments: impl Iterator<Item = String>) -> Result<RunMode, S
             }
             "--lasting" => scenario = Scenario::LastingFault,
             "--absences" => scenario = Scenario::LongAbsences,
+            "--sick" => scenario = Scenario::Sickness,
             "--sending" => scenario = Scenario::Sending,
             "--trace" => prints.trace = true,
             "--logs" => prints.logs = true,

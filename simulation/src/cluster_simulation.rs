@@ -13,7 +13,9 @@ mod fault;
 mod large;
 mod lasting;
 mod sending;
+mod sickness;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -124,6 +126,8 @@ struct ClusterMachine {
     seen_version: u64,
     /// Latest status of the ingester's groups.
     groups: Vec<GroupStatus>,
+    /// How long a sync takes, by the same status.
+    sync_time: Duration,
 }
 
 /// A simulated cluster with its machines, faults and checks.
@@ -135,6 +139,8 @@ pub(crate) struct ClusterSimulation {
     ends: Vec<(Duration, FaultEnd)>,
     random: SplitMix,
     invariants: InvariantChecker,
+    /// How often a scenario has seen each of its own events.
+    counts: BTreeMap<&'static str, u64>,
     now: Duration,
     ticks: u64,
 }
@@ -175,6 +181,7 @@ impl ClusterSimulation {
             ends: Vec::new(),
             random: SplitMix::new(environment.seed, "world"),
             invariants: InvariantChecker::default(),
+            counts: BTreeMap::new(),
             now: Duration::ZERO,
             ticks: 0,
             environment,
@@ -307,7 +314,9 @@ impl ClusterSimulation {
 
     /// Returns event counts: words, each followed by a number.
     pub(crate) fn reached(&self) -> String {
-        format!("{} {}", self.invariants.reached(), self.environment.alerts.lock().reached())
+        let mut parts = vec![self.invariants.reached(), self.environment.alerts.lock().reached()];
+        parts.extend(self.counts.iter().map(|(event, count)| format!("{event} {count}")));
+        parts.join(" ")
     }
 
     fn tick(&mut self) {
@@ -363,6 +372,7 @@ impl ClusterSimulation {
                 self.invariants.note_leaders(status.node, &status.groups);
                 self.invariants.members_read_what_is_written(status.node, &status.groups, &self.environment);
                 machine.groups = status.groups;
+                machine.sync_time = Duration::from_secs_f64(status.health.unwrap_or_default().fsync_seconds);
             }
         }
         for (number, exit) in ended {
@@ -445,6 +455,7 @@ impl ClusterMachine {
             lives: 0,
             seen_version: 0,
             groups: Vec::new(),
+            sync_time: Duration::ZERO,
         }
     }
 }

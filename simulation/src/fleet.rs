@@ -84,6 +84,7 @@ fn arguments_of(seed: u64, scenario: Scenario) -> Vec<String> {
         Scenario::ManyFaults => {}
         Scenario::LastingFault => arguments.push("--lasting".to_owned()),
         Scenario::LongAbsences => arguments.push("--absences".to_owned()),
+        Scenario::Sickness => arguments.push("--sick".to_owned()),
         Scenario::Sending => arguments.push("--sending".to_owned()),
         Scenario::Large(ingesters) => arguments.extend(["--large".to_owned(), ingesters.to_string()]),
     }

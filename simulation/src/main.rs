@@ -70,6 +70,7 @@ fn one(seed: u64, prints: PrintOptions, scenario: Scenario) -> bool {
         Scenario::ManyFaults => SimulationSize::draw(seed),
         Scenario::LastingFault => SimulationSize::lasting(seed),
         Scenario::LongAbsences => SimulationSize::absences(seed),
+        Scenario::Sickness => SimulationSize::sick(seed),
         Scenario::Sending => SimulationSize::sending(seed),
         Scenario::Large(ingesters) => SimulationSize::large(ingesters),
     };
@@ -84,11 +85,12 @@ fn one(seed: u64, prints: PrintOptions, scenario: Scenario) -> bool {
         Scenario::ManyFaults => simulation.run(),
         Scenario::LastingFault => simulation.run_lasting(),
         Scenario::LongAbsences => simulation.run_absences(),
+        Scenario::Sickness => simulation.run_sick(),
         Scenario::Sending => simulation.run_sending(),
         Scenario::Large(_) => simulation.run_large(),
     }
     // The weeks do not depend on the scenario, and the other scenarios run enough of them.
-    let weeks = if matches!(scenario, Scenario::LongAbsences | Scenario::Sending) {
+    let weeks = if matches!(scenario, Scenario::LongAbsences | Scenario::Sickness | Scenario::Sending) {
         Ok(String::new())
     } else {
         weeks::run(seed)

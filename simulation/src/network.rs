@@ -6,9 +6,12 @@
 //!
 //! A link is one direction between two machines. While it is cut, messages wait, as if TCP retransmitted them; after
 //! [`KEEPALIVE`] the connection breaks and they are lost. Raft messages may also be lost or duplicated.
+//!
+//! An address is a name. It may resolve to another machine for a while (`names`), as after a restart with a reused IP.
 
 mod byte_stream;
 mod line;
+mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +25,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::service::Routes;
 
+use self::names::NameService;
 use crate::random::SplitMix;
 use crate::trace::EventTrace;
 
@@ -67,6 +71,7 @@ struct NetworkState {
     random: SplitMix,
     trace: EventTrace,
     listeners: BTreeMap<String, ServiceListener>,
+    names: NameService,
     links: BTreeMap<(MachineNumber, MachineNumber), NetworkLink>,
     /// Pairs of client and server with an open connection.
     connected: BTreeSet<(MachineNumber, MachineNumber)>,
@@ -84,6 +89,7 @@ impl SimulatedNetwork {
             random: SplitMix::new(seed, "network"),
             trace,
             listeners: BTreeMap::new(),
+            names: NameService::default(),
             links: BTreeMap::new(),
             connected: BTreeSet::new(),
             frames: BTreeMap::new(),
@@ -113,6 +119,7 @@ impl SimulatedNetwork {
     /// Removes the listeners and connections of a crashed machine.
     pub(crate) fn disconnect(&self, machine: MachineNumber) {
         let state = &mut *self.0.lock();
+        state.names.note_crash(machine);
         state.listeners.retain(|_, listener| listener.machine != machine);
         state.connected.retain(|(client, server)| *client != machine && *server != machine);
     }

@@ -27,9 +27,9 @@ const FORGET_AFTER: Duration = Duration::from_secs(4);
 /// the three heartbeats after which the bucket's owner counts as dead.
 const LONG_ABSENCE: Duration = Duration::from_secs(10);
 /// Longer than any run: the scenario itself ends an absence.
-const UNTIL_RECALLED: Duration = Duration::from_secs(86_400);
+pub(super) const UNTIL_RECALLED: Duration = Duration::from_secs(86_400);
 /// How soon all work must succeed once a majority is there.
-const RESUME_MAX: Duration = Duration::from_secs(20);
+pub(super) const RESUME_MAX: Duration = Duration::from_secs(20);
 
 impl SimulationSize {
     /// Draws the size of a cluster for long absences. Any six seeds in a row have three, five and six ingesters, with zones and without.
@@ -85,8 +85,7 @@ impl ClusterSimulation {
             self.environment.seed, layout.zones
         );
 
-        self.events.clear();
-        self.machines.iter_mut().for_each(|machine| machine.level = ClusterLevel::NEWEST);
+        self.clear_schedule();
         // It keeps the level down until it is forgotten, or returns with the newest release.
         if first < layout.first_ingester_count && cut_off != Some(first) && random.chance(300) {
             self.machines[first].level = ClusterLevel(ClusterLevel::NEWEST.0 - 1);
@@ -120,6 +119,16 @@ impl ClusterSimulation {
             self.bring_back(away.remove(random.below(away.len() as u64) as usize));
         }
         self.wait_for_work(&away);
+        self.finish_with_full_redundancy();
+    }
+
+    /// Removes the faults and the old releases that the seed has drawn.
+    pub(super) fn clear_schedule(&mut self) {
+        self.events.clear();
+        self.machines.iter_mut().for_each(|machine| machine.level = ClusterLevel::NEWEST);
+    }
+
+    pub(super) fn finish_with_full_redundancy(&mut self) {
         // Rules come first, since they may need a querier, which stops with the writes.
         self.wait_for_level_and_rules();
         self.stop_writes_and_settle();
@@ -127,7 +136,7 @@ impl ClusterSimulation {
         self.wait("redundancy returns with the ingesters", SETTLED_MAX, Self::incomplete);
     }
 
-    fn start_and_grow(&mut self) {
+    pub(super) fn start_and_grow(&mut self) {
         let joiners = self.size.layout.first_ingester_count..self.size.ingesters;
         for number in (0..self.machines.len()).filter(|number| !joiners.contains(number)) {
             self.start(number);
@@ -142,7 +151,8 @@ impl ClusterSimulation {
         let state = self.invariants.newest();
         let live = state.live(MemberRole::Ingester).count();
         let voters = state.control.voters.len();
-        if live < self.size.ingesters || voters < self.size.ingesters.min(5) {
+        let voters_wanted = if self.size.ingesters < 5 { 3 } else { 5 };
+        if live < self.size.ingesters || voters < voters_wanted {
             return Some(format!("{live} ingesters live, and {voters} vote in the control group"));
         }
         state.missing_redundancy().map(|missing| missing.to_string()).or_else(|| self.unsettled())
@@ -196,7 +206,7 @@ impl ClusterSimulation {
     }
 
     /// Runs until each kind of work has succeeded again.
-    fn wait_for_work(&mut self, away: &[MachineNumber]) {
+    pub(super) fn wait_for_work(&mut self, away: &[MachineNumber]) {
         let since = self.now;
         self.wait("work goes on while a minority is away", RESUME_MAX, |simulation| {
             let (work, at) = simulation.environment.progress.oldest()?;
@@ -205,7 +215,7 @@ impl ClusterSimulation {
     }
 
     /// Says how the alarm that a running ingester hears of differs from what is true.
-    fn wrong_alarm(&self, witness: MachineNumber, away: &[MachineNumber]) -> Option<String> {
+    pub(super) fn wrong_alarm(&self, witness: MachineNumber, away: &[MachineNumber]) -> Option<String> {
         let mut missed = Vec::new();
         for (_, group) in self.invariants.newest().groups() {
             let absent = self.name_absent(group.voters.iter().copied(), away);
@@ -213,14 +223,20 @@ impl ClusterSimulation {
                 missed.extend(absent);
             }
         }
+        let cause = self.find_redundancy_alarm(witness);
+        let is_right = match &cause {
+            Some(cause) => !missed.is_empty() && missed.iter().all(|name| cause.contains(name)),
+            None => missed.is_empty(),
+        };
+        (!is_right).then(|| format!("{missed:?} are missed, and the alarm says {cause:?}"))
+    }
+
+    /// Returns the cause of the alarm for lost redundancy, if a running ingester hears of one.
+    pub(super) fn find_redundancy_alarm(&self, witness: MachineNumber) -> Option<String> {
         let running = self.machines[witness].slot.lock().clone();
         let causes = running.map(|running| running.session.alarm_causes()).unwrap_or_default();
         let cause =
             causes.iter().find(|cause| cause.alarm == Alarm::RedundancyLost.name() && !cause.text.is_empty());
-        let is_right = match cause {
-            Some(cause) => !missed.is_empty() && missed.iter().all(|name| cause.text.contains(name)),
-            None => missed.is_empty(),
-        };
-        (!is_right).then(|| format!("{missed:?} are missed, and the alarm says {cause:?}"))
+        cause.map(|cause| cause.text.clone())
     }
 }

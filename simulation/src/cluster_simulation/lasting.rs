@@ -20,11 +20,11 @@ const SECOND_FAULT_AFTER: Duration = Duration::from_secs(8);
 /// Longer than the gap that two faults may cause, so that a cluster that stays down is noticed.
 const SECOND_FAULT_LASTS: Duration = Duration::from_secs(24);
 /// The longest time without a success.
-const GAP_MAX: Duration = Duration::from_secs(10);
+pub(super) const GAP_MAX: Duration = Duration::from_secs(10);
 /// Where several parts fail and a majority needs a slow disk, Norn is only promised to stay up. After an election that disk
 /// saves a vote and the leader, finds the end of the common log, and takes the missing entries and a write. Each of these five
 /// steps waits for a sync under way, and for its own.
-const SLOW_SYNCS_MAX: u32 = 10;
+pub(super) const SLOW_SYNCS_MAX: u32 = 10;
 /// A machine that freezes does so for this long, once in each [`FREEZE_INTERVAL`].
 const FREEZE: Duration = Duration::from_secs(3);
 const FREEZE_INTERVAL: Duration = Duration::from_secs(8);

@@ -17,6 +17,7 @@ const BUFFER_BYTES: usize = 16 << 10;
 pub(super) fn dial(network: SimulatedNetwork, client: MachineNumber, address: String) -> DuplexStream {
     let (stream, client_end) = tokio::io::duplex(BUFFER_BYTES);
     tokio::spawn(async move {
+        let address = network.resolve(client, &address, &mut None);
         let Ok(listener) = connect(&network, client, &address).await else { return };
         let (to_server, from_client) = flow(&network, client, listener.machine);
         let (to_client, from_server) = flow(&network, listener.machine, client);

@@ -5,12 +5,14 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
 use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
+use parking_lot::Mutex;
 use proto::connect::{Channel, ChannelError};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
@@ -19,6 +21,7 @@ use tonic::body::Body;
 use tower::util::BoxCloneSyncService;
 use tower::{ServiceExt, service_fn};
 
+use super::names::WrongConnection;
 use super::{CONNECT_TIMEOUT, KEEPALIVE, MachineNumber, ServiceListener, SimulatedNetwork};
 use crate::ambient::{self, sleep_until};
 
@@ -49,10 +52,12 @@ pub(super) struct FlowReceiver {
     links: [watch::Receiver<Option<Instant>>; 2],
 }
 
-/// Returns a channel to an address; each call looks up the current listener.
+/// Returns a channel to an address. Each call looks up the current listener, unless the channel is connected to a wrong one.
 pub(super) fn channel(network: SimulatedNetwork, from: MachineNumber, address: String) -> Channel {
+    let wrong_connection = Arc::new(Mutex::new(None::<WrongConnection>));
     BoxCloneSyncService::new(service_fn(move |request: Request<Body>| {
-        call(network.clone(), from, address.clone(), request)
+        let reached = network.resolve(from, &address, &mut wrong_connection.lock());
+        call(network.clone(), from, reached, request)
     }))
 }
 
