@@ -39,7 +39,7 @@ def section(page: str, heading: str) -> str:
 
 def commands(page: str, heading: str) -> list[str]:
     """Returns the indented commands of a section, without the output shown below them."""
-    return re.findall(r"(?m)^ {4,}(?:\$ )?((?:norn|curl|mv|aws) .*)", section(page, heading))
+    return re.findall(r"(?m)^ {4,}(?:\$ )?((?:norn|curl|mv|aws|echo|sed|rm) .*)", section(page, heading))
 
 
 def write_files(page: str, heading: str) -> None:
@@ -109,6 +109,33 @@ def join_clusters() -> None:
     start(us)
     start(eu)
     run(query, r'(?=.*cluster="eu")(?=.*cluster="us")')
+
+
+def change_tiers() -> None:
+    """Puts two hubs over a cluster, rebuilds that cluster, and retires the old one."""
+    write_files("clusters.md", "Join two clusters")
+    write_files("clusters.md", "Two tiers")
+    old = start(commands("clusters.md", "Join two clusters")[0])
+    listing, america, top, query = commands("clusters.md", "Two tiers")
+    run(listing)
+    start(america)
+    start(top)
+    run(query, r'cluster="us"\} +1')
+
+    configure, rebuilt, listing = commands("clusters.md", "Rebuild a cluster")
+    run(configure)
+    start(rebuilt)
+    run("curl -fs http://127.0.0.1:9490/-/ready")
+    run(listing)
+    # Each cluster scrapes itself, so the instance says which one has answered.
+    instances = "curl -s http://127.0.0.1:9390/api/v1/query -d 'query=count_over_time(up[1h])'"
+    run(instances, r"\A(?!.*warnings)(?=.*:9190)(?=.*:9490)")
+
+    removal, stores = commands("clusters.md", "Retire a cluster")
+    run(removal)
+    run(stores, r'\A(?!.*"name":"us",).*"name":"us-2"')
+    stop(old)
+    run(instances, r"\A(?!.*warnings)(?!.*:9190).*:9490")
 
 
 def cut_response() -> None:
@@ -393,7 +420,7 @@ def move_from_prometheus() -> None:
 
 PROCEDURES = {
     procedure.__name__: procedure
-    for procedure in (page_someone, join_clusters, cut_response, lose_nodes, restore_backup, move_from_prometheus)
+    for procedure in (page_someone, join_clusters, change_tiers, cut_response, lose_nodes, restore_backup, move_from_prometheus)
 }
 
 
