@@ -220,6 +220,28 @@ async fn a_replica_that_does_not_know_a_cluster_answers_for_the_others() {
 }
 
 #[tokio::test]
+async fn the_name_of_a_region_chooses_its_clusters_on_any_route() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let (eu, us) = tokio::join!(start_leaf(dir, "eu", 1.0), start_leaf(dir, "us", 2.0));
+    let west = Hub::start(dir, "west", json!({"clusters": [entry("eu", &eu.address)]})).await;
+    let east =
+        Hub::start(dir, "east", json!({"clusters": [entry("eu", &eu.address), entry("us", &us.address)]}))
+            .await;
+    let top = Hub::start(
+        dir,
+        "top",
+        json!({"clusters": [entry("west", &west.address), entry("east", &east.address)]}),
+    )
+    .await;
+    becomes(&top.norn, "sum(load)", "3").await;
+    for (region, expected) in [("west", "1"), ("east", "3")] {
+        let response = ask(&top.norn, "sum(load)", &[("clusters", region)]).await;
+        assert_eq!(value(&response), Some(expected), "{region}: {response}");
+    }
+}
+
+#[tokio::test]
 async fn a_slow_leaf_costs_only_itself() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();

@@ -163,9 +163,17 @@ impl ClusterSet {
     pub(crate) fn named(&self, options: SourceOptions, names: &[String]) -> ChosenClusters {
         let mut unknown: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         let wanted = unknown.clone();
+        let entries = self.entries();
+        let mut nearest = Vec::new();
+        for entry in entries.iter().filter(|entry| wanted.contains(entry.config.name.as_str())) {
+            let clusters = entry.status().borrow().list_nearest();
+            nearest.extend(clusters.into_iter().map(|known| (entry.config.name.as_str(), known)));
+        }
         let mut chosen = self.choose(options, |entry, known| {
             let mut is_named = wanted.is_empty();
-            for name in known.names().chain([entry]) {
+            let other_routes =
+                nearest.iter().filter(|(_, near)| near.describes(known)).map(|(name, _)| *name);
+            for name in known.names().chain([entry]).chain(other_routes) {
                 unknown.remove(name);
                 is_named |= wanted.contains(name);
             }

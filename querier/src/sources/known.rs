@@ -91,6 +91,12 @@ impl KnownCluster {
         matches!(self.presence, Presence::Assumed { .. })
     }
 
+    /// Returns whether this description, from one route, is about the same cluster as that from another.
+    pub(crate) fn describes(&self, other: &Self) -> bool {
+        self.external == other.external
+            && (self.uuid == other.uuid || (self.is_assumed() && !self.external.is_empty()))
+    }
+
     /// Returns why the cluster does not answer; `None` if it is live.
     pub(crate) fn absence(&self) -> Option<&str> {
         match &self.presence {

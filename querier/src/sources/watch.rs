@@ -113,6 +113,16 @@ impl WatchedStatus {
         self.clusters.as_ref()?.iter().find(|known| known.is_announced_by_member())
     }
 
+    /// Returns the clusters that the entry's name stands for, whichever entry they are read through: its own, or those that it reads
+    /// directly if it is a hub.
+    pub(crate) fn list_nearest(&self) -> Vec<KnownCluster> {
+        if let Some(own) = self.own_cluster() {
+            return vec![own.clone()];
+        }
+        let is_direct = |known: &&KnownCluster| known.path.iter().skip(1).all(|hop| *hop == known.uuid);
+        self.announced().iter().filter(is_direct).cloned().collect()
+    }
+
     fn announced(&self) -> &[KnownCluster] {
         self.clusters.as_deref().map_or(&[], Vec::as_slice)
     }
