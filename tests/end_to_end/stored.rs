@@ -19,6 +19,7 @@
 mod delta_origins;
 mod held_alert;
 mod skipped_spans;
+mod start_zeros;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
