@@ -4,7 +4,8 @@
 usage: PYTHONPATH=bench tests/standby.py NORN
 
 A client certificate expires, east dies and is recovered from its bucket, and work returns to it. Both must then have equal
-samples, no counter may have a reset, and each alert must have paged once. Needs ip, curl, nginx, openssl and PyYAML.
+samples, no counter may have a reset, and each alert must have paged once. The page's check must find samples that a push rule
+has dropped, and a loss must be acknowledged. Needs ip, curl, nginx, openssl and PyYAML.
 """
 
 import json
@@ -27,6 +28,7 @@ from harness.servers import HUNG_SECONDS
 from procedures import commands, follow, read_logs, run, section, start, until
 
 PAGE = "operations/standby.md"
+CHECK = "Check that nothing is missing"
 RETURN = "Bring east back as the standby"
 # The test has a network namespace of its own. After a region's HTTP port come those of gRPC and of its nginx.
 PORTS = {"east": 9100, "west": 9200}
@@ -200,6 +202,12 @@ def cause_fault(kind: str) -> None:
     until(f"the page for the {kind} fault", lambda: kind in Outside.pages)
 
 
+def format_check(sender: Region, standby: Region) -> str:
+    """Returns the page's check, up to now instead of a minute ago."""
+    check = commands(PAGE, CHECK)[0].replace("$EAST", sender.url).replace("$WEST", standby.url)
+    return f"{check} --samples.end={time.time():.3f}"
+
+
 def set_up(east: Region, west: Region) -> None:
     east.put_in_use("remote_write")
     east.start()
@@ -211,6 +219,7 @@ def set_up(east: Region, west: Region) -> None:
     east.put_in_use()
     east.administer(commands(PAGE, "Set it up")[0])
     west.await_work()
+    run(format_check(east, west), r"No difference was found\.")
 
 
 def expire_certificate(east: Region, west: Region) -> None:
@@ -249,9 +258,13 @@ def bring_back(east: Region, west: Region) -> None:
     run(f"curl -f {east.url}/metrics", r'norn_push_samples_dropped_total{protocol="pushgateway"} [1-9]')
     run(delete_group.replace("$EAST", east.url))
     west.await_result(f"timestamp(backups_total) > {time.time() + 2}")
-    east.stand_by()
+    # The operator goes on before east has dropped its rule, and the resend reports success.
     west.put_in_use()
+    west.administer(resend, r"east +\w+ +nothing +nothing")
+    run(f"{format_check(west, east)}; test $? = 1", r"NEW lacks samples.* NEW lacks \d+ samples from ")
+    east.stand_by()
     west.administer(resend)
+    run(format_check(west, east), r"No difference was found\.")
     west.work()
     east.await_work()
 
@@ -269,6 +282,16 @@ def switch_back(east: Region, west: Region) -> None:
     east.administer(resend)
     until("the known alert in east", lambda: "second" in str(east.call("/api/v2/alerts")))
     cause_fault("third")
+
+
+def acknowledge_loss(east: Region, west: Region) -> None:
+    point = make_point(time.time() - 1)
+    # West refuses a second value for the same time, however often it is sent.
+    west.push({"name": "disputed", "gauge": {"dataPoints": [point]}})
+    east.push({"name": "disputed", "gauge": {"dataPoints": [point | {"asInt": "2"}]}})
+    east.administer("norn admin receivers", r"west +\w+ +\S+Z to \S+Z +nothing")
+    east.administer(commands(PAGE, CHECK)[1])
+    east.administer("norn admin receivers", r"west +\w+ +nothing +nothing +nothing")
 
 
 def run_drill() -> None:
@@ -290,6 +313,7 @@ def run_drill() -> None:
     for counter in "requests_total", "orders_total", "backups_total":
         assert [series["value"][1] for series in east.query(f"resets({counter}[1d])")] == ["0"], counter
     assert Outside.pages == ["first", "second", "third"], Outside.pages
+    acknowledge_loss(east, west)
 
 
 if __name__ == "__main__":
