@@ -1,0 +1,120 @@
+#!/usr/bin/env python3
+"""Runs the last release's own tests of its manual and its chart against today's binary and chart.
+
+usage: tests/last_release.py NORN COMMIT [SUITE...]
+
+Today's tests change with the product, so they miss a change that makes users change too. Those of COMMIT do what its users do.
+Any failure is a break, unless CORRECTIONS lists it as a wrong result. Needs git, and what the stages `tour`, `chart` and
+`standby` need.
+"""
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+from harness.processes import Lab, Processes
+
+TREE = Path(__file__).resolve().parent.parent
+# Each is a script and its arguments after NORN.
+MANUAL_SUITES = {
+    "examples": ["tests/examples.py"],
+    "tour": ["tests/tour.py"],
+    "procedures": ["tests/procedures.py"],
+    "standby": ["tests/standby.py"],
+}
+CHART_SUITES = {"chart": ["charts/test.py"], "stack": ["charts/stack_test.py", "--without-upstream"]}
+# The chart's tests check that it has the version, the dashboard and the runbooks of its tree.
+CHART_COMPANIONS = ["Cargo.toml", "docs/grafana", "docs/runbooks"]
+
+
+class Correction(NamedTuple):
+    """An expectation of the last release that was a wrong result. The rest of its test still runs."""
+
+    file: str
+    wrong: str
+    right: str
+    reason: str
+
+
+# Only for wrong results, which CHANGELOG.md names too. A release empties this list.
+CORRECTIONS = [
+    Correction(
+        "charts/test_hooks.py",
+        """self.assertIn("--before-restart", release.args("norn-preflight"))
+        for name in ("norn-preflight", "norn-test-doctor"):""",
+        """self.assertIn("NORN_PLANNED_INGESTERS", str(release.pod("norn-preflight")))
+        for name in ("norn-test-doctor",):""",
+        "beside a dead ingester, the preflight also refused upgrades that restart nothing",
+    ),
+    Correction(
+        "charts/test_upgrade.py",
+        """self.assertIn("requests 11.5 GiB, and the largest node offers 6.6 GiB", self.render_beside(cluster, BUCKET).notes)""",
+        """self.assertIn(str(23 * 2**29), str(self.render_beside(cluster, BUCKET).pod("norn-preflight")))""",
+        "the notes' warning of small nodes failed a release without the right to list nodes; Helm now prints it from the preflight",
+    ),
+]
+
+
+def replace_with_todays(tree: Path, name: str) -> None:
+    if (TREE / name).is_dir():
+        shutil.rmtree(tree / name)
+        shutil.copytree(TREE / name, tree / name)
+    else:
+        shutil.copy(TREE / name, tree / name)
+
+
+def unpack(commit: str, tree: Path) -> None:
+    """Writes the files of a release, with today's charts and the corrections."""
+    tree.mkdir()
+    archive = subprocess.run(["git", "-C", TREE, "archive", commit], stdout=subprocess.PIPE, check=True)
+    subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
+    # These stand for the values that users have written.
+    values = {file: file.read_bytes() for file in tree.glob("charts/*/ci/*")}
+    for chart in ("charts/norn", "charts/norn-stack"):
+        replace_with_todays(tree, chart)
+    for file, content in values.items():
+        file.write_bytes(content)
+    for name, wrong, right, reason in CORRECTIONS:
+        text = (tree / name).read_text()
+        if text.count(wrong) != 1:
+            raise SystemExit(f"{name} of {commit} does not have this once, so remove the correction ({reason}):\n{wrong}")
+        (tree / name).write_text(text.replace(wrong, right))
+
+
+def main() -> None:
+    suites = MANUAL_SUITES | CHART_SUITES
+    names = sys.argv[3:] or list(suites)
+    if len(sys.argv) < 3 or not suites.keys() >= set(names):
+        raise SystemExit(__doc__)
+    norn, commit = str(Path(sys.argv[1]).resolve(strict=True)), sys.argv[2]
+    with Lab() as lab:
+        manual, chart = lab.home / "manual", lab.home / "chart"
+        unpack(commit, manual)
+        unpack(commit, chart)
+        for name in CHART_COMPANIONS:
+            replace_with_todays(chart, name)
+        runs = Processes(lab, "suites")
+        # Each stops its own servers.
+        lab.callback(runs.stop, how=signal.SIGTERM)
+        # They mostly wait, so they run side by side.
+        for name in names:
+            tree = chart if name in CHART_SUITES else manual
+            script, *arguments = suites[name]
+            variables = {**os.environ, "PYTHONPATH": f"{tree}/bench:{tree}/tests"}
+            runs.spawn(name, [sys.executable, str(tree / script), norn, *arguments], variables)
+        failed = [name for name in names if runs.running[name].wait()]
+        for name in failed:
+            print(f"--- {name}\n{runs.log(name)}")
+    for correction in CORRECTIONS:
+        print(f"corrected in {correction.file}: {correction.reason}")
+    print(f"passed: {', '.join(name for name in names if name not in failed) or 'none'}")
+    if failed:
+        raise SystemExit(f"what worked with {commit} fails now: {', '.join(failed)}")
+
+
+if __name__ == "__main__":
+    main()
