@@ -51,12 +51,10 @@ def parse_values(commands: str) -> Tree:
     return values
 
 
-def render(
-    values: Tree, name: str = "norn", suffix: str = ".yaml", chart: Path = CHART, is_upgrade: bool = False
-) -> dict[str, str]:
+def render(values: Tree, name: str = "norn", suffix: str = ".yaml", chart: Path = CHART) -> dict[str, str]:
     with helm_python.Chart.load(str(chart)) as loaded:
         loaded.validate_schema(values)
-        files = loaded.render(values, name=name, namespace="monitoring", is_install=not is_upgrade, is_upgrade=is_upgrade)
+        files = loaded.render(values, name=name, namespace="monitoring")
     return {path: text for path, text in sorted(files.items()) if path.endswith(suffix)}
 
 
@@ -67,8 +65,8 @@ def objects(files: dict[str, str]) -> list[Tree]:
 class Release:
     """What the chart makes of layers of values."""
 
-    def __init__(self, *layers: Tree, name: str = "norn", chart: Path = CHART, is_upgrade: bool = False) -> None:
-        files = render(merged(*layers), name, "", chart, is_upgrade)
+    def __init__(self, *layers: Tree, name: str = "norn", chart: Path = CHART) -> None:
+        files = render(merged(*layers), name, "", chart)
         self.notes = files.pop("norn/templates/NOTES.txt")
         self.objects = objects(files)
 

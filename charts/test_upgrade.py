@@ -61,7 +61,7 @@ class Upgrade(unittest.TestCase):
         for template in self.new.glob("templates/*.tpl"):
             template.write_text(LOOKUP.sub(r'include "test.lookup" (print "\1/" \2) | fromJson', template.read_text()))
 
-    def render_beside(self, installed: list[Tree], *layers: Tree, is_upgrade: bool = True) -> Release:
+    def render_beside(self, installed: list[Tree], *layers: Tree) -> Release:
         """Renders the chart for a cluster that has these objects. A lookup of a kind in `forbidden` fails."""
         cases = "".join(
             f'{{{{ else if eq . "{one["kind"]}/{one["metadata"]["name"]}" }}}}{{{{ {json.dumps(json.dumps(one))} }}}}'
@@ -70,14 +70,14 @@ class Upgrade(unittest.TestCase):
         cases += "".join(f'{{{{ else if hasPrefix "{kind}/" . }}}}{{{{ fail "forbidden" }}}}' for kind in self.forbidden)
         answers = '{{ define "test.lookup" }}{{ if false }}' + cases + "{{ else }}{}{{ end }}{{ end }}"
         (self.new / "templates/_lookup.tpl").write_text(answers)
-        return Release(*layers, chart=self.new, is_upgrade=is_upgrade)
+        return Release(*layers, chart=self.new)
 
     def upgrade(self, installed: Release, *layers: Tree) -> Release:
         return self.render_beside(list(installed.named("StatefulSet").values()), *layers)
 
     def install(self, kinds: list[str], *layers: Tree) -> Release:
         """Installs into a cluster without sets, in which a lookup finds objects of these kinds."""
-        return self.render_beside([known_object(kind) for kind in kinds], *layers, is_upgrade=False)
+        return self.render_beside([known_object(kind) for kind in kinds], *layers)
 
     def assert_applies(self, before: Release, after: Release) -> None:
         for name, fields in immutable(before).items():

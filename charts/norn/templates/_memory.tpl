@@ -6,7 +6,7 @@
 {{- $workload := or (include "norn.installedSet" . | fromJson) (lookup "apps/v1" "Deployment" .root.Release.Namespace $name) -}}
 {{- $pod := ($workload.spec).template | default dict -}}
 {{- if and (not $pod) (has .component (include "norn.sets" .root | fromJsonArray)) -}}
-{{- $pod = include "norn.lookupPod" (dict "root" .root "name" (include "norn.setName" .)) | fromJson -}}
+{{- $pod = include "norn.lookupPod" (dict "root" .root "component" .component "name" (include "norn.setName" .)) | fromJson -}}
 {{- end -}}
 {{- $resources := dict -}}
 {{- range ($pod.spec).containers }}{{ if eq .name $.role }}{{ $resources = .resources }}{{ end }}{{ end -}}

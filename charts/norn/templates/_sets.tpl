@@ -9,11 +9,14 @@ What a StatefulSet keeps from its creation: docs/design/program.md#upgrading-sta
 
 {{/*
 One of the first pods of the set called `name` as JSON, or {}. They outlive a set that was deleted with --cascade=orphan.
-An installation does not look, since a forbidden lookup would fail it.
+A forbidden lookup would fail the release, so it looks only if the set's Service shows that there has been a set.
 */}}
 {{- define "norn.lookupPod" -}}
 {{- $pod := dict -}}
-{{- range until (.root.Release.IsUpgrade | ternary 3 0) }}{{ $pod = or $pod (lookup "v1" "Pod" $.root.Release.Namespace (printf "%s-%d" $.name .)) }}{{ end -}}
+{{- $service := printf "%s-%s" (include "norn.fullname" .root) .component -}}
+{{- if lookup "v1" "Service" .root.Release.Namespace $service -}}
+{{- range until 3 }}{{ $pod = or $pod (lookup "v1" "Pod" $.root.Release.Namespace (printf "%s-%d" $.name .)) }}{{ end -}}
+{{- end -}}
 {{ toJson $pod }}
 {{- end }}
 
@@ -21,7 +24,7 @@ An installation does not look, since a forbidden lookup would fail it.
 {{- define "norn.setName" -}}
 {{- $prefix := include "norn.fullname" .root -}}
 {{- $name := printf "%s-%s" $prefix .component -}}
-{{- $set := dict "root" .root "name" $name -}}
+{{- $set := dict "root" .root "component" .component "name" $name -}}
 {{- if and (gt (len $name) 52) (not ((include "norn.lookupSet" $set | fromJson).status).replicas) (not (include "norn.lookupPod" $set | fromJson)) -}}
 {{- $name = printf "%s-%s" (trunc (sub 51 (len .component) | int) $prefix | trimSuffix "-") .component -}}
 {{- end -}}
