@@ -158,6 +158,10 @@ impl RemoteQuerier {
     /// Returns why the query does not ask the entry: it is away, or the query accepts a partial result and the entry has announced
     /// that this cluster is away. Other queries still try, since another of its queriers may reach the cluster.
     pub(super) fn absence_error(&self) -> Option<StorageError> {
+        // This querier has made up its id, so the entry would not know it.
+        if let Some((_, reason)) = self.problems_behind().find(|(known, _)| known.path.is_empty()) {
+            return Some(self.error(ErrorKind::Unavailable, &reason));
+        }
         match (&self.status.health, self.clusters.as_slice()) {
             (EntryHealth::Away { reason }, _) => Some(self.unreachable(reason)),
             (EntryHealth::Live, [known]) if self.options.completeness == Completeness::Partial => {
@@ -314,10 +318,6 @@ impl RemoteQuerier {
         }
         if let Some(error) = self.absence_error() {
             return Err(error);
-        }
-        // This querier has made up its id, so the entry would not know it.
-        if let Some((_, reason)) = self.problems_behind().find(|(known, _)| known.path.is_empty()) {
-            return Err(self.error(ErrorKind::Unavailable, &reason));
         }
         // Such a caller cannot pass on the warning.
         if let Some(mixed) = &self.status.mixed
