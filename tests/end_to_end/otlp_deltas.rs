@@ -1,8 +1,5 @@
 //! OpenTelemetry's deltas count once: through retries, other ingesters, a leader's death, cuts and a split.
 
-mod promise;
-mod senders;
-
 use std::fs;
 use std::ops::Range;
 

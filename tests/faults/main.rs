@@ -11,6 +11,7 @@ mod harness;
 
 mod alerts;
 mod crashes;
+mod deltas;
 mod disasters;
 mod disks;
 mod full_disks;

@@ -3,23 +3,25 @@
 //!
 //! The ticks begin in the past and catch up with the clock, at which shards split.
 
+mod senders;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::time::Instant;
 
 use futures::future::join_all;
 use serde_json::Value;
+use tests::harness::{RandomNumbers, choose_seed, exact_now_ms, now_ms};
 
-use super::senders::{Habit, Report, Sender, TICK_MS, list_senders};
-use crate::harness::{
-    ApiClient, LocalCluster, NO_SCRAPES, RandomNumbers, choose_seed, exact_now_ms, now_ms, tell, until,
-};
+use self::senders::{Habit, Report, Sender, TICK_MS, list_senders};
+use crate::harness::{ApiClient, ClusterOptions, FaultsCluster, PROCESSES, ProcessHost, SHARDS, tell, until};
 
+/// The senders' 72 series are about 24 per shard, so shards are split.
+const SHAPE: ClusterOptions =
+    ClusterOptions { block_duration: "10s", split_series: 18, ..ClusterOptions::USUAL };
 const BLOCK_MS: i64 = 10_000;
 /// How long a window stays open after its end.
 const ALLOWANCE_MS: i64 = BLOCK_MS / 4;
 const PAST_TICKS: i64 = 30;
-const INGESTERS: [&str; 3] = ["ingester-0", "ingester-1", "ingester-2"];
 
 /// The values of a query, by sender and tick.
 type TickValues = BTreeMap<(String, i64), f64>;
@@ -54,7 +56,10 @@ impl DeltaRun {
         let quiet_since = std::mem::replace(&mut self.last_sent, Instant::now());
         let mut due = Vec::new();
         for sender in &mut self.senders {
-            due.push((sender.advance(tick, is_last, &mut self.random), self.random.below(INGESTERS.len())));
+            due.push((
+                sender.advance(tick, is_last, &mut self.random),
+                self.random.below(self.ingesters.len()),
+            ));
         }
         let sends = self.senders.iter().zip(&due).map(|(sender, (reports, ingester))| {
             send_reports(&self.ingesters, *ingester, sender, self.first_ms, reports)
@@ -196,50 +201,51 @@ async fn count_publishing_shards(api: &ApiClient) -> Result<usize, String> {
 }
 
 /// Sends ticks until a shard that was split off has published a block. Twice on the way, a leader is killed during a tick.
-async fn send_through_faults(run: &mut DeltaRun, cluster: &mut LocalCluster) {
+async fn send_through_faults(run: &mut DeltaRun, cluster: &mut FaultsCluster) {
     let kills = [run.random.between(3, PAST_TICKS), run.random.between(PAST_TICKS + 5, PAST_TICKS + 25)];
-    let mut restarted: Option<String> = None;
+    let mut restarted: Option<usize> = None;
     until("a block of a new shard", async || {
         if run.end_ms(run.tick) > exact_now_ms() {
             return Err("the next tick is not over".to_owned());
         }
         if kills.contains(&run.tick) {
-            if let Some(name) = &restarted {
-                cluster.wait_again(name).await;
+            if let Some(index) = restarted {
+                cluster.ready(index).await;
             }
-            let leader = cluster.leader(INGESTERS[0]).await;
+            let shard = run.random.between(1, i64::from(SHARDS) + 1) as u32;
+            let leader = cluster.leader(shard).await;
             tokio::join!(run.send_tick(false), async {
-                // So the requests of the tick are under way.
-                cluster.status(&leader).await.expect("it still runs");
-                cluster.kill(&leader).await;
+                // After one round trip, the requests of the tick are under way.
+                until("the leader's status", async || cluster.status(leader).await).await;
+                cluster.kill(leader);
             });
-            cluster.begin_again(&leader);
+            cluster.begin(leader);
             restarted = Some(leader);
         }
         run.send_tick(false).await;
-        let is_done = run.tick > kills[1] && count_publishing_shards(&cluster.api()).await? > 1;
+        let is_done = run.tick > kills[1] && count_publishing_shards(&cluster.api()).await? > SHARDS as usize;
         is_done.then_some(()).ok_or_else(|| format!("none at tick {}", run.tick))
     })
     .await;
     run.send_tick(true).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_same_events_count_alike_as_deltas_and_as_totals() {
     let mut random = RandomNumbers::new(choose_seed(116));
     let dir = tempfile::tempdir().expect("a directory");
-    // The senders have 24 series.
-    let config = format!("{NO_SCRAPES}norn: {{cluster: {{shards: 1, split_series: 18}}}}\n");
-    fs::write(dir.path().join("norn.yml"), config).expect("a file");
-    let flags = ["--config.file=norn.yml".to_owned(), format!("--storage.block-duration={BLOCK_MS}ms")];
-    let mut cluster = LocalCluster::start(dir.path(), &flags).await;
+    let mut cluster = FaultsCluster::start_as(SHAPE, dir.path(), ProcessHost::local(PROCESSES)).await;
     let api = cluster.api();
-    crate::backfill::await_level(&api).await;
+    until("the level at which deltas have origins", async || {
+        let level = api.data("/api/v1/status/cluster", &[]).await?["level"].as_u64();
+        if level >= Some(9) { Ok(()) } else { Err(format!("{level:?}")) }
+    })
+    .await;
     // With half of the seeds, deltas end just where windows and shards begin.
     let phase_ms = if random.percent(50) { 0 } else { random.between(1, TICK_MS) };
     let mut run = DeltaRun {
         random,
-        ingesters: INGESTERS.iter().map(|name| ApiClient::new(&cluster.node(name).http)).collect(),
+        ingesters: cluster.write_addresses().iter().map(|address| ApiClient::new(address)).collect(),
         senders: list_senders(),
         first_ms: now_ms() / TICK_MS * TICK_MS - PAST_TICKS * TICK_MS + phase_ms,
         tick: 0,
@@ -265,9 +271,9 @@ async fn the_same_events_count_alike_as_deltas_and_as_totals() {
         }
     }
     assert!(windows > 0, "no window was compared");
-    let [counted, refused] = [&run.counted, &run.refused].map(|counts| counts.values().sum::<f64>());
+    let [counted, refused] = [&run.counted, &run.refused].map(|counts| counts.values().sum::<f64>() as u64);
     tell(format!(
-        "{} ticks, {counted} events counted and {refused} refused, {windows} windows compared",
+        "faults: deltas: {} ticks, {counted} events counted and {refused} refused, {windows} windows compared",
         run.tick
     ));
 }

@@ -1,8 +1,7 @@
 //! Seeded senders that report the same events as deltas and as totals, in one request for each tick.
 
 use serde_json::{Value, json};
-
-use crate::harness::RandomNumbers;
+use tests::harness::RandomNumbers;
 
 /// The interval of the senders' exports.
 pub(super) const TICK_MS: i64 = 1000;
@@ -66,6 +65,16 @@ pub(super) fn list_senders() -> Vec<Sender> {
     senders
 }
 
+/// Returns enough series that every shard gets a sample in each tick.
+fn build_steady_gauges(time_ms: i64) -> Value {
+    let point = |number: usize| {
+        let attributes = json!([{"key": "number", "value": {"intValue": number}}]);
+        json!({"timeUnixNano": format!("{time_ms}000000"), "asInt": 1, "attributes": attributes})
+    };
+    let points: Vec<Value> = (0..48).map(point).collect();
+    json!({"name": "steady", "gauge": {"dataPoints": points}})
+}
+
 impl Sender {
     /// Counts the events of a tick, and returns what it sends now, with retries. Tick 0 has no events, so that totals begin with a zero.
     pub(super) fn advance(&mut self, tick: i64, is_last: bool, random: &mut RandomNumbers) -> Vec<Report> {
@@ -106,6 +115,9 @@ impl Sender {
         let mut metrics = vec![self.build_metric(false, (first_ms - TICK_MS, end_ms), report.total)];
         if report.count > 0 {
             metrics.push(self.build_metric(true, (end_ms - TICK_MS, end_ms), report.count));
+        }
+        if self.habit == Habit::Busy && !self.is_histogram {
+            metrics.push(build_steady_gauges(end_ms));
         }
         let pod = json!([{"key": "k8s.pod.name", "value": {"intValue": self.pod}}]);
         json!({"resourceMetrics": [{"resource": {"attributes": pod}, "scopeMetrics": [{"metrics": metrics}]}]})
