@@ -254,7 +254,8 @@ async fn a_histogram_that_cannot_be_stored_is_refused_alone() {
     let error =
         remote.write_request(&WriteRequest { timeseries, ..WriteRequest::default() }).await.unwrap_err();
     let reason = "400 30 observations found in buckets, but the Count field is 1: histogram's observation count should equal the \
-                  number of observations found in the buckets (in absence of NaN) (1 histograms refused)";
+                  number of observations found in the buckets (in absence of NaN): series {__name__=\"bad\", job=\"a\"} \
+                  (1 histograms refused)";
     assert_eq!(error.trim(), reason);
     let conflicting = WriteRequest {
         timeseries: vec![series("good", "a", vec![Sample { timestamp: now, value: 1.0 }], vec![])],

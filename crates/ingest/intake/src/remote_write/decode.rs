@@ -117,6 +117,8 @@ pub(super) struct Invalid {
     series_samples: u64,
     histograms: u64,
     first: Option<String>,
+    /// Whether `first` is about a histogram of the series that is being read, whose labels may come last.
+    pub(super) lacks_series: bool,
 }
 
 impl Invalid {
@@ -130,7 +132,14 @@ impl Invalid {
     /// Counts a histogram.
     pub(super) fn histogram(&mut self, reason: &HistogramError) {
         self.histograms += 1;
+        self.lacks_series |= self.first.is_none();
         self.first.get_or_insert_with(|| reason.to_string());
+    }
+
+    /// Adds the name of its series to the reason for the first histogram.
+    pub(super) fn name_series(&mut self, series: &str) {
+        self.first = self.first.take().map(|reason| format!("{reason}: series {series}"));
+        self.lacks_series = false;
     }
 
     /// Returns the counts and the first reason; `None` when nothing was invalid.

@@ -118,6 +118,24 @@ fn format_pairs(pairs: &[Pair<'_>]) -> String {
     format!("{{{}}}", texts.collect::<Vec<_>>().join(", "))
 }
 
+/// The labels by which a message names a series: its metric, job and instance.
+#[derive(Default)]
+pub(super) struct SeriesName<'a>(Vec<Pair<'a>>);
+
+impl<'a> SeriesName<'a> {
+    /// Keeps a label if it is the first with one of those names.
+    pub(super) fn add(&mut self, pair: Pair<'a>) {
+        let is_wanted = matches!(pair.0, b"__name__" | b"job" | b"instance");
+        if is_wanted && self.0.iter().all(|known| known.0 != pair.0) {
+            self.0.push(pair);
+        }
+    }
+
+    pub(super) fn format(&self) -> String {
+        format_pairs(&self.0)
+    }
+}
+
 /// Builds the labels of an exemplar; `None` when they are invalid, or certainly too long to be stored.
 pub(super) fn exemplar_labels(pairs: Vec<Pair<'_>>) -> Option<LabelSet> {
     // Before any text is read: in remote write 2.0, many exemplars may refer to one long text.

@@ -7,7 +7,7 @@ use model::{MetricMetadata, TimestampMs};
 use storage::{SeriesWrite, WriteRequest};
 
 use super::decode::{DecodedWrite, Invalid, Room, WriteError};
-use super::labels::{LABELS, check_count, exemplar_labels, sent};
+use super::labels::{LABELS, SeriesName, check_count, exemplar_labels, sent, visit_labels};
 use super::points::{Points, metric_type};
 
 /// Decodes a request.
@@ -52,6 +52,15 @@ fn decode_series(
             (1..=4, _) => return Err(fields.wrong_type().into()),
             _ => {}
         }
+    }
+    if invalid.lacks_series {
+        let mut name = SeriesName::default();
+        // Labels that cannot be read are left out of the name.
+        let _is_read = visit_labels(message, |pair, _| {
+            name.add(pair);
+            Some(())
+        });
+        invalid.name_series(&name.format());
     }
     if points.is_empty() {
         return Ok(None);
@@ -270,7 +279,7 @@ mod tests {
         let bytes = series(&[label(b"__name__", b"up"), schema.clone(), good, schema]);
         let decoded = decode_bytes(&bytes).unwrap();
         let reason = "histogram has an invalid schema, which must be between -4 and 8 for exponential buckets, or -53 for \
-                      custom buckets, got schema 10 (2 histograms refused)";
+                      custom buckets, got schema 10: series {__name__=\"up\"} (2 histograms refused)";
         let invalid = decoded.invalid.unwrap();
         assert_eq!((invalid.samples, invalid.example.as_str()), (2, reason));
         assert_eq!(decoded.request.series[0].histograms.len(), 1);

@@ -20,7 +20,7 @@ use storage::{InvalidLabels, SeriesWrite, WriteRequest};
 
 use super::BODY_BYTES_MAX;
 use super::decode::{DecodedWrite, Invalid, Room, WriteError};
-use super::labels::{LABELS, Pair, check_count, exemplar_labels, sent};
+use super::labels::{LABELS, Pair, SeriesName, check_count, exemplar_labels, sent};
 use super::points::{Points, metric_type};
 
 /// Decodes a request.
@@ -126,6 +126,11 @@ impl<'a> SeriesReader<'a> {
                 (2..=6, _) => return Err(fields.wrong_type().into()),
                 _ => {}
             }
+        }
+        if self.invalid.lacks_series {
+            let mut name = SeriesName::default();
+            self.pairs(&references).into_iter().flatten().for_each(|pair| name.add(pair));
+            self.invalid.name_series(&name.format());
         }
         if points.is_empty() {
             return Ok(None);
@@ -385,6 +390,13 @@ mod tests {
             panic!("not sent")
         };
         assert_eq!(&labels.bytes[..], b"\x0a\x0e\x0a\x08__name__\x12\x02up\x0a\x08\x0a\x03job\x12\x01a");
+    }
+
+    #[test]
+    fn a_refused_histogram_names_its_series() {
+        let bad = series(&[bytes(3, &[4 << 3, 20]), bytes(1, &[1, 2, 3, 4])]);
+        let example = decode_request(&[symbols(), bad].concat()).unwrap().invalid.unwrap().example;
+        assert!(example.contains(r#"schema 10: series {__name__="up", job="a"}"#), "{example}");
     }
 
     #[test]
