@@ -145,6 +145,11 @@ impl EntryConnections {
         self.usual.lock().insert(connection.address.clone(), (connection, Instant::now()));
     }
 
+    /// Makes later reads of an address use the channel of an earlier greeting again.
+    pub(crate) fn return_to(&self, address: &str, channel: Channel) {
+        self.adopt(ServerConnection::new(address, channel));
+    }
+
     /// Gives a connection no further reads. Its successor stays, so reads that fail together share one new connection.
     fn retire(&self, failed: &Arc<ServerConnection>) {
         self.usual.lock().retain(|_, (connection, _)| !Arc::ptr_eq(connection, failed));

@@ -145,7 +145,7 @@ impl WatchedStatus {
 
 /// A watch whose first message has arrived.
 struct BegunWatch {
-    client: ClustersClient<Channel>,
+    channel: Channel,
     first: Announcement,
     stream: Streaming<Announcement>,
 }
@@ -328,22 +328,23 @@ impl EntryFollower {
 
     /// Begins to watch the querier on a channel; else returns why it does not answer.
     async fn begin_watch(&self, channel: Channel) -> Result<BegunWatch, WatchError> {
-        let mut watch = self.open_watch(client(channel)).await?;
+        let watch = self.open_watch(channel).await?;
         if watch.first.is_complete || find_own_cluster(&watch.first).is_some() {
             return Ok(watch);
         }
-        check_not_starting(&mut watch.client).await?;
+        check_not_starting(&mut client(watch.channel.clone())).await?;
         // It may have learnt of its cluster between the announcement and the check.
-        self.open_watch(watch.client).await
+        self.open_watch(watch.channel).await
     }
 
-    async fn open_watch(&self, mut client: ClustersClient<Channel>) -> Result<BegunWatch, WatchError> {
+    async fn open_watch(&self, channel: Channel) -> Result<BegunWatch, WatchError> {
+        let mut client = client(channel.clone());
         let response = tokio::time::timeout(FIRST_WORD_MAX, client.watch(WatchRequest {})).await;
         let mut stream =
             response.map_err(|_| WatchError::NoResponse)?.map_err(WatchError::Status)?.into_inner();
         let first = next_announcement(&mut stream, FIRST_WORD_MAX).await?;
         self.status.borrow().check_complete(&first)?;
-        Ok(BegunWatch { client, first, stream })
+        Ok(BegunWatch { channel, first, stream })
     }
 
     /// Follows a watch, and those that replace it, until a querier stops responding or the entry has moved.
@@ -468,12 +469,12 @@ impl EntryFollower {
 
     /// Follows a watch until its querier stops responding, and returns why it ended.
     async fn listen(&self, address: &str, watch: BegunWatch) -> WatchError {
-        let BegunWatch { mut client, first, mut stream } = watch;
+        let BegunWatch { channel, first, mut stream } = watch;
         self.record_announcement(address, first);
         let mut measured_at: Option<Instant> = None;
         loop {
             if measured_at.is_none_or(|measured_at| measured_at.elapsed() >= MEASURE_INTERVAL) {
-                self.measure(&mut client).await;
+                self.measure(address, &channel).await;
                 measured_at = Some(Instant::now());
             }
             let next = next_announcement(&mut stream, SILENCE_MAX).await;
@@ -485,9 +486,12 @@ impl EntryFollower {
     }
 
     /// Measures the round trip: the connection is already open, and a querier begins to answer a watcher at once.
-    async fn measure(&self, client: &mut ClustersClient<Channel>) {
+    async fn measure(&self, address: &str, channel: &Channel) {
+        let mut client = client(channel.clone());
         let requested_at = Instant::now();
         if let Ok(Ok(_)) = tokio::time::timeout(ROUND_TRIP_MAX, client.watch(WatchRequest {})).await {
+            // Behind a proxy, a retry or a hedge may have moved the reads to a replica that has other clusters than the announced ones.
+            self.connections.return_to(address, channel.clone());
             self.status.send_if_modified(|status| {
                 status.round_trip = Some(requested_at.elapsed());
                 false
