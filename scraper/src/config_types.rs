@@ -60,7 +60,7 @@ pub struct ScraperConfig {
     pub remotes: Arc<RemoteReceivers>,
     /// Whether to accept Zstandard in requests; compressed responses are decoded in any case.
     pub asks_for_zstd: bool,
-    /// Whether `_created` lines are start timestamps instead of series, and protobuf is asked for first unless a job names its formats.
+    /// Whether `_created` lines are start timestamps instead of series.
     pub reads_starts: bool,
 }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::ScrapeProtocol;
 use http::Method;
 use http::header::{
     ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT,
@@ -52,13 +51,7 @@ pub(crate) struct TargetClient {
 
 impl TargetClient {
     pub(crate) fn new(target: &ScrapeTarget, shared: &ScraperShared) -> Self {
-        // Go's client gives start timestamps only in protobuf by default.
-        let protocols: &[ScrapeProtocol] = if shared.reads_starts && target.job.has_default_protocols {
-            &ScrapeProtocol::DEFAULT_NATIVE
-        } else {
-            &target.job.scrape_protocols
-        };
-        let accept = accept_header(protocols, target.job.escaping);
+        let accept = accept_header(&target.job.scrape_protocols, target.job.escaping);
         let timeout_seconds = (target.timeout_ms as f64 / 1000.0).to_string();
         let encoding = match (target.job.enable_compression, shared.asks_for_zstd) {
             (false, _) => "identity",

@@ -126,6 +126,23 @@ mod tests {
     }
 
     #[test]
+    fn protobuf_is_preferred_and_shown_where_no_formats_are_named() {
+        let first_formats = |text: &str| {
+            let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
+            let mut config = crate::parse(text, sources).expect(text);
+            config.prefer_protobuf();
+            let shown = crate::parse(&config.in_force().yaml, sources).expect(text).scrape_configs;
+            assert_eq!(shown, config.scrape_configs);
+            shown.iter().map(|job| job.scrape_protocols[0].as_str()).collect::<Vec<_>>()
+        };
+        let jobs =
+            "scrape_configs: [{job_name: a}, {job_name: b, scrape_protocols: [PrometheusText0.0.4]}]\n";
+        assert_eq!(first_formats(jobs), ["PrometheusProto", "PrometheusText0.0.4"]);
+        let with_global = format!("global: {{scrape_protocols: [OpenMetricsText1.0.0]}}\n{jobs}");
+        assert_eq!(first_formats(&with_global), ["OpenMetricsText1.0.0", "PrometheusText0.0.4"]);
+    }
+
+    #[test]
     fn what_is_shown_means_the_same() {
         let text = "global: {scrape_interval: 30s}\nscrape_configs:\n  - &job\n    job_name: a\n    relabel_configs:\n      - source_labels: [x]\n        \
                     regex: \"a,b\"\n        target_label: y\n  - job_name: b\n    static_configs: [{targets: [c]}]\n    params:\n      match[]:\n        \

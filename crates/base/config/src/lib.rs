@@ -234,6 +234,21 @@ impl<D: Discovery> Config<D> {
         self.redacted.jobs.extend(more.redacted.jobs);
         Ok(())
     }
+
+    /// Makes protobuf the first format of each job for which the files name no `scrape_protocols`.
+    pub fn prefer_protobuf(&mut self) {
+        if self.global.scrape_protocols.is_some() {
+            return;
+        }
+        // Jobs of Kubernetes's resources are built later, from these defaults.
+        self.global.scrape_protocols = Some(ScrapeProtocol::DEFAULT_NATIVE.to_vec());
+        for job in &mut self.scrape_configs {
+            let named = self.redacted.jobs.get(&job.job_name).and_then(|job| job.at("scrape_protocols"));
+            if named.is_none_or(|formats| formats.items().is_empty()) {
+                job.scrape_protocols = ScrapeProtocol::DEFAULT_NATIVE.to_vec();
+            }
+        }
+    }
 }
 
 fn build<D: Discovery>(

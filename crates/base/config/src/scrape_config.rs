@@ -67,8 +67,6 @@ pub struct ScrapeConfig<D = NoDiscovery> {
     pub scrape_timeout_ms: u64,
     /// The formats to request, most preferred first; never empty.
     pub scrape_protocols: Vec<ScrapeProtocol>,
-    /// Whether the file names no formats, so that a feature flag may choose others.
-    pub has_default_protocols: bool,
     /// How a response without a known content type is read.
     pub fallback_scrape_protocol: Option<ScrapeProtocol>,
     /// Path, starting with a slash.
@@ -166,7 +164,6 @@ fn build<D: Discovery>(
         job_name,
         scrape_interval_ms,
         scrape_timeout_ms,
-        has_default_protocols: requested.is_none(),
         scrape_protocols: requested.unwrap_or_else(|| ScrapeProtocol::usual(histograms.native).to_vec()),
         fallback_scrape_protocol: fallback,
         metrics_path,

@@ -128,6 +128,14 @@ impl FeatureFlags {
         self.has(START_ZEROS)
     }
 
+    /// Changes the defaults of a configuration that depend on a feature.
+    pub(crate) fn apply_to(&self, config: &mut discovery::Config) {
+        // Go's client gives start timestamps only in protobuf by default.
+        if self.start_zeros() {
+            config.prefer_protobuf();
+        }
+    }
+
     /// Returns whether the configuration file is checked for changes.
     pub(crate) fn auto_reload(&self) -> bool {
         self.has(AUTO_RELOAD)

@@ -258,6 +258,7 @@ impl ConfigReloader {
             config.take_norn_from(settings::read(file)?);
         }
         settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref())?;
+        self.features.apply_to(&mut config);
         let warnings = settings::validate_own(&config, self.mode, self.compactor_flags.as_ref())?;
         config.warnings.extend(warnings);
         self.access_file.check_name(&config)?;

@@ -366,12 +366,14 @@ struct ProcessDefaults {
 /// Merges the file with the flags that all servers have.
 fn merge(
     defaults: ProcessDefaults,
-    config: Config,
+    mut config: Config,
     storage: &StorageFlags,
     process: &ProcessFlags,
     flag_values: BTreeMap<String, String>,
 ) -> ProcessSettings {
     let ProcessDefaults { mode, node, data_dir, objects, scrape_file } = defaults;
+    let features = FeatureFlags::new(&process.features);
+    features.apply_to(&mut config);
     let norn = &config.norn;
     ProcessSettings {
         mode,
@@ -402,7 +404,7 @@ fn merge(
         bucket: bucket_use(storage.bucket, norn),
         query: process.query.clone(),
         alerts: process.alerts.clone(),
-        features: FeatureFlags::new(&process.features),
+        features,
         log_level: process.logs.level,
         admin_api: process.admin_api,
         ruler_api: process.ruler_api,
