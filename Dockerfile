@@ -2,8 +2,11 @@
 #
 #   docker build -t REGISTRY/norn:0.8.0-amd64 .
 #   docker buildx imagetools create -t REGISTRY/norn:0.8.0 REGISTRY/norn:0.8.0-amd64 REGISTRY/norn:0.8.0-arm64
-FROM rust:1.95-bookworm AS build
+FROM rust:1-bookworm AS build
 WORKDIR /source
+# This file chooses the compiler, whichever one the image has.
+COPY rust-toolchain.toml .
+RUN rustup toolchain install --no-self-update
 COPY . .
 # Kernels for arm64 have pages of up to 64 KiB; the allocator must be built for the largest.
 RUN if [ "$(uname -m)" = aarch64 ]; then export JEMALLOC_SYS_WITH_LG_PAGE=16; fi; \

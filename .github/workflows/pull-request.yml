@@ -14,7 +14,7 @@ jobs:
     timeout-minutes: 180
     # .ci/run installs packages of Debian 12, and tests of broken networks create network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v5
@@ -23,9 +23,9 @@ jobs:
         with: {node-version: 22}
       - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
-      - name: Install Clippy, rustfmt and Python's venv
+      - name: Install the toolchain of rust-toolchain.toml, and Python's venv
         run: |
-          rustup component add clippy rustfmt
+          rustup toolchain install --no-self-update
           apt-get update -q
           apt-get install -q -y --no-install-recommends python3-venv
       - run: .ci/run --clone-only
