@@ -2,6 +2,9 @@
 name: pull request
 on:
   pull_request:
+  # A pull request can read the cache of its base branch, but not that of another pull request.
+  push:
+    branches: [main]
 permissions:
   contents: read
 concurrency:
@@ -28,6 +31,13 @@ jobs:
           rustup toolchain install --no-self-update
           apt-get update -q
           apt-get install -q -y --no-install-recommends python3-venv
+      - name: Build where the cache looks
+        run: echo "CARGO_TARGET_DIR=$PWD/target" >>"$GITHUB_ENV"
+      # Keeps the compiled dependencies, for the tests and for Clippy.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          save-if: ${{ github.event_name == 'push' }}
+          cache-on-failure: true
       - run: .ci/run --clone-only
       # Only now, so that the checks of the tree do not see these files.
       - name: Check out Prometheus's test scripts
@@ -39,3 +49,9 @@ jobs:
           sparse-checkout: promql/promqltest/testdata
           persist-credentials: false
       - run: NORN_TEST_PROMQL_SCRIPTS="$PWD/prometheus/promql/promqltest/testdata" .ci/run conformance
+      - name: Keep the results and logs of the stages
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v7
+        with:
+          name: results
+          path: target/results
