@@ -26,7 +26,7 @@ simulation=$CARGO_TARGET_DIR/debug/simulation
 
 # Prints the names that .ci/ignored-tests gives to a stage; all names without an argument.
 ignored_tests() {
-    sed -n "s/^${1:-[a-z]\+} \+//p" .ci/ignored-tests
+    sed -n "s/^${1:-[a-z]\+} \+\([^ ]\+\).*/\1/p" .ci/ignored-tests
 }
 
 # Runs the ignored tests of a stage. A name that matches no test is an error, not an empty run.
@@ -37,6 +37,7 @@ run_ignored() {
     for name in "${names[@]}"; do
         grep -qxF "$name: test" <<<"$known" || { echo ".ci/ignored-tests: no ignored test is named $name" >&2; exit 1; }
     done
+    install_releases_for "$1"
     cargo test --workspace --locked --quiet --no-fail-fast --tests -- --ignored --exact "${names[@]}"
 }
 
@@ -95,23 +96,29 @@ install_peers() {
     [ -d ui/node_modules ] || node_packages
 }
 
-unpack_releases() {
-    local version binary
+# usage: install_releases VERSION...; unpacks each binary from the maintainers' files, or builds it if they lack it.
+install_releases() {
+    local version binary packed
     mkdir -p "$NORN_TEST_RELEASED"
-    for version in "${!releases[@]}"; do
+    for version; do
         binary=$NORN_TEST_RELEASED/$version
-        [ -x "$binary" ] && continue
-        zstd -dqc "$outside/released/${releases[$version]}/norn.zst" >"$binary"
-        chmod +x "$binary"
+        packed=$outside/released/${releases[$version]}/norn.zst
+        [ ! -x "$binary" ] || continue
+        if [ -f "$packed" ]; then
+            debian_packages zstd
+            zstd -dqc "$packed" >"$binary"
+            chmod +x "$binary"
+        else
+            .ci/build-releases "$version"
+        fi
     done
 }
 
-install_releases() {
-    if [ -d "$outside/released" ]; then
-        unpack_releases
-    else
-        .ci/build-releases
-    fi
+# usage: install_releases_for STAGE; installs those that .ci/ignored-tests names for the tests of that stage.
+install_releases_for() {
+    local versions
+    mapfile -t versions < <(awk -v stage="$1" '$1 == stage { for (i = 3; i <= NF; i++) print $i }' .ci/ignored-tests)
+    install_releases "${versions[@]}"
 }
 
 build() {
