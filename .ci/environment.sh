@@ -38,7 +38,7 @@ run_ignored() {
         grep -qxF "$name: test" <<<"$known" || { echo ".ci/ignored-tests: no ignored test is named $name" >&2; exit 1; }
     done
     install_releases_for "$1"
-    cargo test --workspace --locked --quiet --no-fail-fast --tests -- --ignored --exact "${names[@]}"
+    run_tests "$1" "$(filter_by_names "${names[@]}")" --run-ignored=only
 }
 
 debian_packages() {
