@@ -21,6 +21,11 @@ PYTHONPATH=$PWD/bench:$PWD/tests
 PYTHONDONTWRITEBYTECODE=1
 set +a
 
+# Rustup would download the compiler of rust-toolchain.toml again where it is installed as `stable`.
+if [[ $(rustup run stable rustc --version 2>/dev/null) == "rustc $(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml) "* ]]; then
+    export RUSTUP_TOOLCHAIN=${RUSTUP_TOOLCHAIN:-stable}
+fi
+
 norn=$CARGO_TARGET_DIR/debug/norn
 simulation=$CARGO_TARGET_DIR/debug/simulation
 
