@@ -1,5 +1,16 @@
 //! The compactor: merges small blocks, downsamples old ones, and applies retention.
 //!
+//! Who owns what:
+//!
+//! ```text
+//! Compactor                 spawns five workers, which share the bucket and the ClusterSession
+//! ├─ MergeWorker            holds a JobClaim while it merges, downsamples or rewrites blocks
+//! ├─ BlockAssessor          counts the samples that deletes and retention rules cover
+//! ├─ RetentionWorker        takes the lease compactor/retention; retires blocks and deletes their objects
+//! ├─ ScrubWorker            verifies blocks, while this process has that lease
+//! └─ RepairWorker           verifies damaged blocks again, while this process has that lease
+//! ```
+//!
 //! **Merging** is done by every compactor: each claims jobs in the catalogue ([`plan::merges`] lists the possible jobs,
 //! `merge` runs one). A commit replaces the inputs with the outputs in one command, so each version of the catalogue
 //! has either. **Downsampling** uses the same kind of job, but keeps the inputs, and replaces older intervals

@@ -46,7 +46,7 @@ impl Majorities {
     }
 }
 
-/// Returns whether the majority has another retention, which only one of them can put in force.
+/// Returns whether most compactors have another retention than this one. Only one of those can put it in force.
 fn is_outvoted(settings: &SharedSettings) -> bool {
     settings.is_outvoted(SharedSettings::RETENTION) || settings.is_outvoted(SharedSettings::SELECTOR_RULES)
 }

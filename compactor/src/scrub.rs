@@ -88,7 +88,7 @@ impl ScrubWorker {
     }
 }
 
-/// Returns whether a block's turn comes after `last_ms` and at `now_ms` at the latest.
+/// Returns whether a block's scheduled check lies after `last_ms`, and no later than `now_ms`.
 fn is_due(id: BlockId, last_ms: TimestampMs, now_ms: TimestampMs, interval_ms: i64) -> bool {
     // The low bits of a name are a hash.
     let phase_ms = (id.0 as i64).rem_euclid(interval_ms);

@@ -6,6 +6,20 @@
 //! each block is cached in few places and the blocks of a shard are together: then fragments of queries are evaluated
 //! here (`evaluate`), and only their results are sent.
 //!
+//! Who owns what:
+//!
+//! ```text
+//! Gateway
+//! ├─ StoreHealth               probes the bucket
+//! └─ StoreService              the gRPC service, with the permits for requests and the Engine
+//!    └─ OpenBlocks             the indexes of open blocks; shared with the PrefetchWorker
+//!       ├─ DamageQuarantine    the parts of blocks that are known to be damaged
+//!       └─ CachedReader        reads a range of bytes from the first of these that has it:
+//!          ├─ PageMemory       memory
+//!          ├─ CacheDir         the disk
+//!          └─ MeteredReader    the bucket
+//! ```
+//!
 //! Not here: choosing the blocks of a query and adding external labels (the querier), writing and deleting blocks
 //! (ingesters and compactors).
 //!

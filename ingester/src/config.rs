@@ -17,7 +17,7 @@ use crate::PushConfig;
 pub struct IngesterConfig {
     /// This ingester's name.
     pub name: String,
-    /// The ingesters that found the cluster, the same list on each of them; node ids are positions, counted from 1.
+    /// The ingesters that bootstrap the cluster, the same list on each of them; node ids are positions, counted from 1.
     pub first_ingesters: Vec<FirstIngester>,
     /// The settings for bootstrapping the cluster, if it is not bootstrapped yet.
     pub settings: ClusterSettings,

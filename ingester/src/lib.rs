@@ -1,5 +1,19 @@
 //! The ingester: hosts the replicas of shards and of the control group on one disk.
 //!
+//! Who owns what:
+//!
+//! ```text
+//! IngesterRole
+//! ├─ DataDir, RaftHost      the locked disk, and the Raft log that all groups share
+//! ├─ ControlPlane           this node's replica of the control group
+//! ├─ ClusterBucket          the bucket, with its fence and manifests
+//! ├─ PushReceivers          decode pushes, and write them to the shards' leaders
+//! ├─ StoreService           answers queriers from the heads
+//! └─ HostedShards           filled by the worker ShardHost, which also spawns each replica's workers
+//!    └─ ShardReplica        one for each shard here: its Raft group and its queues of batches
+//!       └─ SharedState      the Head and the LateHeads, to which the group's ShardMachine applies the log
+//! ```
+//!
 //! Life cycle:
 //! 1. [`DataDir::open`] locks the data directory and reads, or makes, the identity of its disk.
 //! 2. [`admit`] finds out which node this disk belongs to; [`IngesterRole::build`] opens the Raft host and joins the control group.

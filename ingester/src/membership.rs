@@ -96,7 +96,7 @@ impl GroupMembership {
         }
     }
 
-    /// Only a leader writes to the bucket, so having the right one counts for more than any preference.
+    /// Only a leader writes to the bucket, so a leader with the right bucket matters more than the preferred one.
     async fn choose_step(&self, members: &GroupMembers, may_give_way: bool) -> MembershipStep {
         let state = self.feed.state();
         let needed = self.next(&state, members, false);

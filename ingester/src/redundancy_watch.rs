@@ -28,7 +28,8 @@ use crate::{IngesterConfig, IngesterError};
 const ROUND: Duration = Duration::from_secs(1);
 /// How often the leader asks all ingesters for their replicas.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
-/// After an election or an outage every member gets a fresh lease, so the state shows who is down only after this many.
+/// After an election or an outage every member gets a fresh lease, so the state shows who is down only after this many
+/// lease durations.
 const LEASES_TO_SETTLE: u32 = 2;
 const UNSETTLED: &str = "an ingester was down, and it is not known yet whether all are back";
 
@@ -153,7 +154,7 @@ impl LossTracker {
         }
     }
 
-    /// Takes in the longest absence of a voter that cannot be spared, if there is one.
+    /// Updates the status. `absence` is the longest absence of a voter that cannot be spared, if there is one.
     fn update(&mut self, absence: Option<Duration>, delay: Duration, now: Instant) -> RedundancyStatus {
         self.status = match absence {
             None if now >= self.settles_at => RedundancyStatus::Whole,
@@ -166,8 +167,8 @@ impl LossTracker {
 }
 
 impl VoterAbsences {
-    /// Notes who is absent now, and returns the longest sum among them. A voter's absences add up until it has been back for
-    /// `recovery`, or one that crashes soon after each start would never count.
+    /// Notes which voters are absent now, and returns the longest total absence among them. A voter's absences add up
+    /// until it has been back for `recovery`. Otherwise a voter that crashes soon after each start would never count.
     fn update(&mut self, absent: impl Iterator<Item = NodeId>, now: Instant, recovery: Duration) -> Duration {
         let before = self.updated.replace(now);
         self.voters.retain(|_, (_, last)| Some(*last) == before || now - *last < recovery);

@@ -72,7 +72,7 @@ pub(crate) struct AlertmanagerApi {
 }
 
 impl AlertmanagerApi {
-    /// Waits for its turn, and makes a list off the async threads.
+    /// Waits for a permit, and builds a list off the async threads.
     async fn list(
         self: Arc<Self>,
         make: impl FnOnce(&Self) -> Result<Response, ApiError> + Send + 'static,

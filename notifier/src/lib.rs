@@ -4,6 +4,18 @@
 //! crate does the I/O. Stateless: everything that must outlive a process is in the [`NotifierStore`], which a cluster keeps
 //! ([`ClusterStore`]).
 //!
+//! Who owns what:
+//!
+//! ```text
+//! NotifierRole
+//! ├─ NotifierStore          alerts, silences and the notification log; shared by the worker and the API
+//! ├─ MergedSetup            the current NotifierSetup, merged with the operator's resources; shared likewise
+//! ├─ AlertmanagerApi        answers HTTP requests
+//! └─ NotifierWorker         plans notifications, and runs a task for each delivery
+//!    ├─ DeliveryQueues      what is due for each integration, and the attempts to deliver it
+//!    └─ LogWriter           commits accepted notifications to the store
+//! ```
+//!
 //! 1. [`NotifierSetup`] is an `alertmanager.yml` with its templates, read and checked (`setup`). A new one can replace it at
 //!    any time.
 //! 2. The worker (`worker`) makes a plan whenever the store or the setup changes and when the last plan says so, puts

@@ -355,8 +355,8 @@ fn open(endpoint: &Endpoint, credentials: &CallCredentials) -> Channel {
     }))
 }
 
-/// Takes the page of a proxy, or of a program that got a dead peer's address, for a peer that cannot be reached. tonic
-/// would read it as a damaged message, and nobody would try another peer.
+/// Treats a response that is not gRPC as an unreachable peer. Such a response comes from a proxy, or from a program
+/// that got a dead peer's address. tonic would report a damaged message, and the caller would not try another peer.
 pub(crate) fn only_grpc(response: http::Response<Body>) -> Result<http::Response<Body>, ChannelError> {
     let status = response.status();
     let media_type = response.headers().get(http::header::CONTENT_TYPE);

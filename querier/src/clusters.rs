@@ -191,7 +191,8 @@ impl ClusterSet {
     /// Returns the clusters that a Thanos Querier reads here: only the local cluster, so that two systems may read each other,
     /// or all clusters if there is no local one.
     ///
-    /// Thanos does not check an announcement, so their start allows for late samples. The late window of others is not known.
+    /// Thanos trusts the announced start time, so that time allows for late samples. Remote clusters get no start time,
+    /// since their out-of-order window is not known.
     pub(crate) fn served(&self) -> Vec<KnownCluster> {
         let Some(own) = &self.own else {
             let others = self.parties().1.into_iter().flat_map(|remote| remote.clusters);

@@ -52,7 +52,8 @@ pub(crate) struct FanOutOptions {
     pub(crate) unserved: UnservedClusters,
     /// The warnings that hold whatever is read.
     pub(crate) warnings: Vec<String>,
-    /// Whether lists may have the own values that a missing cluster has announced. They come from the series of all tenants.
+    /// Whether lists of label values may include those that a missing cluster has announced for its own series. Those
+    /// values come from the series of all tenants.
     pub(crate) shows_own_values: bool,
 }
 
@@ -114,8 +115,9 @@ pub(crate) fn check_names(unknown: Option<&str>) -> Result<(), StorageError> {
     Err(StorageError::new(ErrorKind::Invalid, text))
 }
 
-/// Lists a label's values in one source. A missing cluster keeps its external value in the list: Grafana drops a list's warnings,
-/// and its panels get theirs only if they still ask for that cluster. The same holds for the spokes that send to it.
+/// Lists a label's values in one source. A missing cluster keeps the value of its external label in the list, and so do
+/// the spokes that send to it. Grafana drops the warnings of a list, so its panels show a warning only if they still
+/// ask for that cluster.
 async fn list_values(
     source: &dyn Source,
     name: &str,
@@ -224,8 +226,9 @@ impl FanOut {
         if series > series_max { Err(StorageError::too_many_series(series_max)) } else { Ok(()) }
     }
 
-    /// Selects series without decoding them, for the querier of another cluster. Labels that several clusters have come once for
-    /// each: only that querier knows all clusters, and can tell what they are.
+    /// Selects series without decoding them, for the querier of another cluster. A label set that occurs in several
+    /// clusters is returned once for each: only the calling querier knows all clusters, and can decide how to merge
+    /// them.
     pub(crate) async fn select_parts(
         &self,
         request: &SelectRequest,

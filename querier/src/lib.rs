@@ -1,6 +1,21 @@
 //! The querier: PromQL over all shards' heads and all blocks of a cluster, and Prometheus's HTTP API over it.
 //!
-//! It keeps no state. A query passes these modules in order, and each imports only those after it:
+//! Who owns what:
+//!
+//! ```text
+//! QuerierRole
+//! ├─ Queries                admits, lists and cancels queries (from the crate api)
+//! ├─ ClusterList            follows the configuration and its files, and updates the ClusterSet
+//! ├─ ClusterSet             all sources that a query may read
+//! │  ├─ OwnCluster          the local cluster, if there is one
+//! │  ├─ FollowedEntry       one for each configured remote cluster: its connections and its last announcement
+//! │  └─ ThanosStores, RemoteReads
+//! └─ ClusterViews           gives each query a ClusterView, which pins one version of the catalogue
+//!    ├─ Engine              evaluates PromQL, and holds the caches of results and summaries
+//!    └─ DataNodes           knows which ingester or gateway to ask
+//! ```
+//!
+//! The querier keeps no state. A query passes these modules in order, and each imports only those after it:
 //! 1. `serve` receives it over gRPC, or the crate `api` over HTTP. `api` admits it.
 //! 2. `clusters` chooses its sources. With the local cluster alone, it goes straight to step 5.
 //! 3. `fan_out` asks all sources and merges their responses.

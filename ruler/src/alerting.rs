@@ -134,7 +134,7 @@ impl GroupAlerts {
         std::mem::take(&mut self.held)
     }
 
-    /// Returns whether it already has the alerts under this lease, as after an edit.
+    /// Returns whether this process already holds the group's alerts under this lease, as after an edit.
     pub(crate) fn holds(&self, epoch: Epoch) -> bool {
         self.held.epoch == Some(epoch)
     }
@@ -161,7 +161,7 @@ impl GroupAlerts {
         self.rule_ids.iter().find(|(_, other)| **other == id).map(|(index, _)| *index)
     }
 
-    /// Decides which rule continues which of the alerts that were left.
+    /// Matches the group's rules with the ids of the alerts held so far, so that each rule continues its own alerts.
     pub(crate) fn assign_ids(&mut self) {
         let known = self.held.rules.iter().map(|(id, rule)| (*id, rule.expression.clone())).collect();
         self.rule_ids = match_ids(&self.group, &known, &self.former.configured.get());
@@ -193,7 +193,8 @@ impl GroupAlerts {
         Ok(())
     }
 
-    /// Notes what the next result of a loaded rule is known to lack: other clusters than the `read` ones, and failed recording rules.
+    /// Notes what the next result of a loaded rule is known to lack: the clusters that are not in `read`, and the
+    /// results of failed recording rules.
     pub(crate) fn note_input(&self, index: usize, read: Option<ReadClusters>, eval_ms: TimestampMs) {
         let Some(alerts) = self.find_rule(index).and_then(HeldRule::loaded) else { return };
         let mut alerts = alerts.lock();
@@ -250,7 +251,7 @@ impl GroupAlerts {
                 0 => alerts.evaluate(found, eval_ms, &options, &times),
                 _ => alerts.evaluate_part(found, eval_ms, &options, &times),
             };
-            // Alerts are also resent beside this evaluation, and that must not send what is not committed yet.
+            // Alerts are resent concurrently with this evaluation, and a resend must not include uncommitted changes.
             alerts.withhold_news();
             let active = alerts.active().map(|(labels, alert)| (labels.clone(), alert.clone())).collect();
             (outcome, AlertEvaluation { series: alerts.series(), active, overflow: None })
@@ -334,7 +335,8 @@ impl GroupAlerts {
         if self.are_annotations_due(eval_ms) {
             self.annotations_committed_ms = eval_ms;
         }
-        // For notifiers a heartbeat ends a few resend delays after the evaluation that the alert state has.
+        // Notifiers end a heartbeat alert a few resend delays after its last committed evaluation, so a group with such
+        // a rule commits more often.
         let commit_interval_ms = if self.group.inputs.rules.iter().any(|rule| rule.is_heartbeat) {
             EVAL_TIMES_COMMIT_INTERVAL_MS.min(self.settings.times.resend_delay_ms)
         } else {
@@ -344,7 +346,8 @@ impl GroupAlerts {
             return Ok(());
         }
         self.commit_removed_rules(eval_ms).await?;
-        // A successor discounts the time since then from `for`, so it must be exact while an alert is pending.
+        // The next ruler does not count the time since the last committed evaluation towards `for`. So each evaluation
+        // is committed while an alert is pending.
         let has_pending = self.held.rules.values().any(|rule| rule.may_have(AlertState::Pending));
         if !has_pending && (eval_ms - self.eval_times_committed_ms).abs() < commit_interval_ms {
             return Ok(());

@@ -14,7 +14,8 @@ use crate::peers::ask_others;
 
 /// About how long it takes to notice that the control group or a member is gone.
 const NOTICED_AFTER_MS: i64 = 8_000;
-/// If the clock gains this much between two looks, the machine was suspended. Its memberships need not have lapsed.
+/// If the clock advances this much between two checks, the machine was suspended. That is a gap even if no membership
+/// has lapsed.
 const SUSPENSION_MS_MIN: i64 = 300_000;
 
 /// The latest gap; clones share it.
@@ -90,7 +91,8 @@ impl DataGaps {
         inherited.map_or(self.started_ms, |since_ms| since_ms.min(self.started_ms))
     }
 
-    /// Asks the other rulers, once. An outage may have killed this one, which then takes its groups back from those that saw it.
+    /// Asks the other rulers for the gaps that they saw, once. An outage may have killed this ruler, which then takes
+    /// its groups back from rulers that saw the outage.
     pub(crate) async fn inherit(&self, session: &ClusterSession) {
         self.inherited.get_or_init(|| ask_other_rulers(session)).await;
     }

@@ -1,6 +1,19 @@
 //! The ruler: evaluates recording rules and writes their results back as series; evaluates alerting rules and sends alerts to
 //! Alertmanagers.
 //!
+//! Who owns what:
+//!
+//! ```text
+//! RulerRole
+//! ├─ AlertSenders              an AlertSender with its AlertQueue for each Alertmanager
+//! └─ GroupWorkers              the configured groups, and the WorkerPorts that their workers share
+//!    └─ GroupWorker            one task for each group: takes its lease, and follows its GroupSchedule
+//!       ├─ GroupCatchUp        makes up for missed evaluations
+//!       └─ GroupEvaluator      runs the rules, and writes their results
+//!          ├─ LiveQueriers     sends the queries
+//!          └─ GroupAlerts      a HeldRule with the alerts of each alerting rule; GroupNotices sends them
+//! ```
+//!
 //! Stateless: rules come from files (`load`), `PrometheusRule`s and the ruler API (`uploads`), and may change at any time (`groups`); queries go to a
 //! live querier (`query`), results to the shards through the writing port. Each rule group is a lease, `ruler/<file>/<group>`,
 //! so that one ruler of the cluster evaluates it; which ruler follows from the group's name and the live rulers (`assignment`). The

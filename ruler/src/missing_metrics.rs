@@ -25,7 +25,8 @@ const RULES_PER_REQUEST_MAX: usize = 100;
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// Each round asks again for what was missing or unknown.
 const INTERVALS_PER_ROUND: u32 = 5;
-/// Every so many rounds all metrics are looked up: once in 30 evaluations, so about 3 % more requests for a group of one rule.
+/// All metrics are looked up once in this many rounds. That is once in 30 evaluations, or about 3 % more requests for a
+/// group of one rule.
 const ROUNDS_PER_FULL_CHECK: u32 = 6;
 
 /// Checks the rules of one group.

@@ -1,4 +1,4 @@
-//! Finds the metrics without which a rule is blind. Pure.
+//! Finds the metrics that a rule needs. A rule is *blind* while one of them has no series. Pure.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,7 +20,7 @@ const ALERT_METRICS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
 pub(crate) struct NeededMetrics {
     /// Sorted, each once.
     pub(crate) names: Vec<String>,
-    /// Those whose selectors name a job, with that job. Sorted, each once.
+    /// The metrics whose selectors name a job, each with that job. Sorted, without duplicates.
     pub(crate) jobs: Vec<NeededJob>,
     /// The largest sum of the ranges and offsets around one of them.
     pub(crate) reach_ms: i64,

@@ -91,7 +91,8 @@ impl GroupNotices {
         self.send(index, notices, self.make_send_right(right)).await;
     }
 
-    /// Keeps the firing alerts of the rule at an index so for `validity_ms`. `read_part` is as [`HeldRule::prolong`].
+    /// Resends the firing alerts of the rule at `index`, with `endsAt` set to now plus `validity_ms`. `read_part`
+    /// returns the next part of those alerts, as [`HeldRule::prolong`] does.
     pub(crate) async fn resend(
         &self,
         index: usize,

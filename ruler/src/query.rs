@@ -210,7 +210,7 @@ impl LiveQueriers {
     ) -> Result<(String, T), RulerError> {
         let mut last_error =
             RulerError::Query { kind: ErrorKind::Unavailable, message: "no querier is live".to_owned() };
-        // A query that is too slow is so on every querier, and its whole group waits for it.
+        // One deadline for all queriers: a slow query is slow on each of them, and its whole group waits for it.
         let deadline = Instant::now() + self.timeout;
         for address in self.preferred_addresses() {
             let status = match self.ask_one(&address, deadline, &call).await {
@@ -229,7 +229,8 @@ impl LiveQueriers {
             }
             last_error = RulerError::Query { kind, message };
             if Instant::now() >= deadline {
-                // It may hang although its membership lives, and would then keep every query of the group from the others.
+                // Ask this querier last from now on. It may hang although its membership is live, and then no query of
+                // the group would reach the other queriers.
                 *self.timed_out.lock() = Some(address);
                 break;
             }

@@ -3,9 +3,12 @@
 //! Scrapers hold their samples through an outage, and after a stop each target needs a new scrape. A rule that ran before those are stored would
 //! record wrong values, page falsely, and drop its pending alerts.
 //!
-//! 1. When this ruler starts, and whenever its membership has lapsed, it asks all scrapers until none is behind, for at most [`WAIT_MAX`].
-//! 2. A group that it takes meanwhile waits, unless the group is new or was handed over without a break. Its alerts are resent as in any gap.
-//! 3. If a target was behind, the group continues with its first time after the wait, and those before count as missed.
+//! 1. When this ruler starts, and whenever its membership has lapsed, it polls all scrapers until none is behind, for
+//!    at most [`WAIT_MAX`].
+//! 2. A group that the ruler takes meanwhile waits, unless the group is new or was handed over without a break. The
+//!    group's alerts are resent as in any gap.
+//! 3. If a target was behind, the group continues with its first scheduled evaluation after the wait. The earlier
+//!    evaluations count as missed.
 //!
 //! Nothing waits for senders of pushes, since nobody knows whether they will send. `backlog` covers a shard that alone has lost its majority.
 
@@ -62,7 +65,8 @@ struct ScraperAnswers {
     backlog_ms: u64,
 }
 
-/// The live scrapers, and since which version of the control state they are. One that follows an earlier version may lack targets.
+/// The live scrapers, and the version of the control state since which this set is unchanged. A scraper that follows an
+/// earlier version may not know all its targets yet.
 #[derive(Default)]
 struct KnownScrapers {
     memberships: Vec<(NodeId, Epoch)>,
@@ -91,7 +95,8 @@ impl ScraperWait {
     ) -> GroupWait {
         let is_exempt = match evaluator.former_progress {
             Some(former) => continues_without_break(former, schedule, next_ms),
-            // Only a group with recording rules always leaves its progress, so only that is known to be new.
+            // Only groups with recording rules always commit their progress. So missing progress proves that a group is
+            // new only if it has such rules.
             None => evaluator.group.recording_rules().next().is_some(),
         };
         GroupWait {
@@ -104,7 +109,8 @@ impl ScraperWait {
 }
 
 impl GroupWait {
-    /// Waits until the group may be evaluated, and returns its first time from `next_ms` on that has its input. Only the first call waits.
+    /// Waits until the group may be evaluated. Returns the first scheduled time, from `next_ms` on, whose input is
+    /// stored. Only the first call waits.
     pub(crate) async fn postpone(&mut self, next_ms: TimestampMs) -> TimestampMs {
         let Some(wait) = self.pending.take().filter(|_| has_scrapers(&self.session.state())) else {
             return next_ms;

@@ -161,7 +161,8 @@ const WARNINGS_MAX: usize = 5;
 const WARNING_BYTES_MAX: usize = 512;
 /// How long after it was due a group may be without any result before it counts as not evaluated.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
-/// A wait for the scrapers postpones that to this time at most. With the default `group_wait`, a person knows within three minutes.
+/// The same limit for a group that has waited for the scrapers. With the default `group_wait`, a person is notified
+/// within three minutes.
 const STALLED_AFTER_WAIT_MAX: Duration = Duration::from_secs(140);
 
 /// What is wrong with a group.
@@ -179,9 +180,9 @@ struct GroupProgress {
     answered_at: Instant,
     /// How long the group has waited for the scrapers since then, or may still wait.
     scraper_wait: Duration,
-    /// The rules that have failed since the group is held here, and whether each lacked a result.
+    /// The rules that have failed since this ruler took the group, and whether each lacked a result.
     failed: BTreeMap<usize, bool>,
-    /// Whether all rules have been evaluated since the group is held here.
+    /// Whether all rules have been evaluated since this ruler took the group.
     is_evaluated: bool,
     blind_rules: Gauge,
 }

@@ -182,7 +182,8 @@ async fn find_continued(
     Ok(continued)
 }
 
-/// Returns labels of a series that select it, and not much more than its target: those that the target has too, and its name if it lacks any.
+/// Returns labels that select a series, and not much more than its target's series: the series' labels whose names the
+/// target has too. If the series lacks a label of the target, its metric name is included.
 fn common_labels(target: &LabelSet, series: &LabelSet) -> LabelSet {
     let lacks_any = target.iter().any(|(name, _)| series.get(name).is_empty());
     series.filtered(|name| !target.get(name).is_empty() || (lacks_any && name == METRIC_NAME))

@@ -17,7 +17,8 @@ use crate::body::{BodyEncoding, limit_of};
 use crate::role::ScraperShared;
 use crate::target::ScrapeTarget;
 
-/// The buffer for a body is larger than the last body by one in this many bytes. Otherwise one more digit would double and copy it.
+/// The buffer for a body is 1/32 larger than the last body. Otherwise one more digit in the body would make the buffer
+/// double and be copied.
 const SPARE_SHARE: usize = 32;
 
 /// A response before decoding.

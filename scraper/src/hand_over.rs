@@ -1,9 +1,11 @@
 //! Moves a target from one scraper to another without missing a scrape.
 //!
-//! 1. The former owner cancels its request, and stores the scrapes that have finished. One that stops does so before it leaves the cluster.
-//! 2. If it still runs, the new owner waits until all other scrapers say that they have let go, or for [`HAND_OVER_WAIT`].
-//! 3. The new owner looks up the target's last `up` in the shards. If exactly one scrape is missing since, it makes up for that at once.
-//!    After a longer gap all targets would be due together, so each waits for its planned time.
+//! 1. The former owner cancels its request, and stores the scrapes that have finished. A scraper that shuts down does
+//!    this before it leaves the cluster.
+//! 2. If the former owner still runs, the new owner waits until all other scrapers confirm that they have released the
+//!    target, for at most [`HAND_OVER_WAIT`].
+//! 3. The new owner looks up the target's last `up` in the shards. If exactly one scrape is missing since, it scrapes
+//!    at once. After a longer gap all targets would be due together, so each waits for its planned time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +47,8 @@ pub(crate) struct HandOverWaits {
 pub(crate) enum MoveCause {
     /// The control state of this version, which all scrapers follow.
     ControlState(u64),
-    /// This scraper's list of targets. No other can tell when its own list will agree.
+    /// This scraper's list of targets. Other scrapers cannot confirm this change: they do not know when their own lists
+    /// will have it.
     TargetList,
 }
 
@@ -105,7 +108,8 @@ async fn has_let_go(session: &ClusterSession, peer: &ClusterMember, version: u64
     progress.state_version >= version && !progress.is_handing_over
 }
 
-/// Notes in a target's progress whether its last planned scrape was missed. Returns a permit if that is to be made up for now.
+/// Notes in a target's progress whether its last planned scrape was missed. Returns a permit if the target should be
+/// scraped at once to make up for it.
 pub(crate) async fn find_missed_scrape(
     shared: &ScraperShared,
     status: &TargetStatus,

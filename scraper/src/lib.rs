@@ -1,7 +1,22 @@
 //! The scraper: discovers targets, scrapes those it owns, and appends their samples.
 //!
-//! Stateless: every scraper discovers all targets. Each target belongs to exactly one of those that have discovered its job (`job_reports`), by
-//! a rendezvous hash of its `placement` within its zone. A target that nobody scrapes all the same raises an alarm (`unscraped`).
+//! Stateless: every scraper discovers all targets. Each target belongs to exactly one of the scrapers that have
+//! discovered its job (`job_reports`), by a rendezvous hash of its `placement` within its zone. If a target is still
+//! scraped by nobody, an alarm is raised (`unscraped`).
+//!
+//! Who owns what:
+//!
+//! ```text
+//! Scraper
+//! ├─ TargetList             all discovered targets, published by the discovery worker
+//! ├─ LoopReconciler         a worker that starts and ends the loops
+//! │  └─ TargetLoop          one task for each owned target, with its TargetClient and SeriesCache
+//! ├─ StatusBoard            the TargetStatus of each owned target, for the gRPC services
+//! └─ ScraperShared          what all loops share
+//!    ├─ HeldScrapes         scrapes that wait until the membership is certain
+//!    ├─ WriteBuffer         a queue for each shard, in front of the ShardWriter
+//!    └─ RemoteReceivers     remote write to other systems
+//! ```
 //!
 //! Life cycle of a target:
 //! 1. `discovery` follows the jobs and discovered targets; `target_list` builds the list of targets, relabelled

@@ -24,7 +24,8 @@ use crate::target::ScrapeTarget;
 /// A zone's scrapers keep this many percent of an even share of all targets, and at least [`KEPT_TARGETS_MIN`] each.
 const LOAD_PERCENT_MAX: u64 = 150;
 const KEPT_TARGETS_MIN: u64 = 100;
-/// A zone keeps its targets in steps of one part in this many, so that most reports of counts move none.
+/// The share of its targets that a zone keeps changes in steps of a sixteenth, so that most new reports of counts move
+/// no target.
 const SHARE_STEPS: u64 = 16;
 
 /// The inputs of the decision. Equal values mean equal ownership.

@@ -25,7 +25,7 @@ const AWAITED_INTERVAL_MS_MAX: u64 = 120_000;
 pub(crate) struct TargetProgress {
     /// Whether its loop has yet to learn what an earlier scraper stored.
     pub(crate) is_unknown: bool,
-    /// When the scrapes finished that are neither stored nor dropped, the oldest first.
+    /// The finish times of the scrapes that are not yet stored or dropped, the oldest first.
     unstored: VecDeque<Instant>,
     /// When the last scrape was missed, unless a later one is stored.
     missed_at: Option<Instant>,
@@ -41,7 +41,7 @@ impl TargetProgress {
         self.missed_at = self.missed_at.max(Some(at));
     }
 
-    /// Notes that a scrape waits no more. Unless it was noted as missed, it is stored.
+    /// Notes that a scrape no longer waits to be stored. It counts as stored, unless it was noted as missed.
     pub(crate) fn note_settled(&mut self, finished: Instant) {
         if let Some(position) = self.unstored.iter().position(|other| *other == finished) {
             self.unstored.remove(position);

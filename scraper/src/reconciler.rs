@@ -4,9 +4,10 @@
 //! without a message. The plan is pure ([`TargetOwnership`]); it is carried out by starting missing loops and ending
 //! superfluous ones.
 //!
-//! A membership that has only lapsed keeps its targets, and their scrapes are held (`held_scrapes`). Once it has ended, no plan is
-//! carried out: the loops pause and keep their series. A scraper whose membership ended for lack of processor
-//! time would otherwise have to read and send all labels again, and lose it again.
+//! A membership that has only lapsed keeps its targets, and their scrapes are held (`held_scrapes`). Once the
+//! membership has ended, no plan is carried out: the loops pause and keep their series. Otherwise a scraper that lost
+//! its membership for lack of processor time would have to read and send all labels again, and would lose its next
+//! membership too.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
@@ -36,7 +37,8 @@ use crate::target_loop::{self, LoopEnd};
 
 /// Interval for checking the membership; well below the safety margin of a lease.
 const LEASE_CHECK: Duration = Duration::from_secs(1);
-/// How long after its start a scraper is not ready if others have discovered more. That holds up a rollout, which would replace those too.
+/// For at most this long after its start, a scraper stays not ready while other scrapers have discovered more. This
+/// holds up a rollout, which would otherwise replace those scrapers too.
 const DISCOVERY_WAIT_MAX: Duration = Duration::from_secs(600);
 /// How often targets that wait for memory are tried again.
 const ADMISSION_RETRY: Duration = Duration::from_secs(5);
@@ -143,7 +145,8 @@ impl LoopReconciler {
     fn reconcile(&mut self) {
         let state = self.shared.session.state();
         let ownership = TargetOwnership::new(self.shared.session.presumed_membership(), &state);
-        // The level decides how a scrape is stored. At the first one, tenants could read the metadata of each other's targets.
+        // The cluster level decides how a scrape is stored. At the initial level, tenants could read the metadata of
+        // each other's targets.
         if ownership.is_member() && self.shared.stores_samples && !state.has_level() {
             return self.gate.close("the cluster is being bootstrapped; scraping begins afterwards");
         }
@@ -220,7 +223,8 @@ impl LoopReconciler {
         self.gate.open();
     }
 
-    /// Ends loops; returns where the series of those arrive that a new loop replaces.
+    /// Ends the loops that are no longer needed. For each loop that a new one replaces, returns the channel on which
+    /// its open series arrive.
     fn end_superfluous(&mut self, ownership: &TargetOwnership, targets: &TargetList) -> ReplacedLoops {
         let known: HashMap<u64, &Arc<ScrapeTarget>> =
             targets.targets.iter().map(|target| (target.identity, target)).collect();

@@ -1,8 +1,8 @@
 //! Simulates weeks of one shard's history under an operator who makes mistakes, and checks the promise: no sample leaves before
 //! its retention, and no single command or setting destroys history without a day to undo it.
 //!
-//! The control state and all planners of the compactor are the real ones. Blocks and the head are sets of samples, so that a turn
-//! can be a window of two hours. `promise` knows only what was written and what the operator did.
+//! The control state and all planners of the compactor are the real ones. Blocks and the head are sets of samples, so
+//! that one step can be a window of two hours. `promise` knows only what was written and what the operator did.
 
 mod promise;
 mod store;

@@ -14,14 +14,15 @@ use super::SLOW;
 
 /// A node is slow if it takes this many times as long as half of the others.
 const SLOW_RATIO: u32 = 4;
-/// It must be so in this many rounds in a row: a single long sync is no reason for an election.
+/// A node must be slow in this many consecutive rounds: a single long sync is no reason for an election.
 const SLOW_ROUNDS_MIN: u32 = 2;
 /// How long a node must be well after its first lapse, and at most.
 const PROBATION_MIN: Duration = Duration::from_secs(10);
 const PROBATION_MAX: Duration = Duration::from_secs(300);
 /// Earlier lapses are forgotten once a node has been well for this long.
 const RECORD_KEPT: Duration = Duration::from_secs(900);
-/// How long a disk counts as slow after a slow reading. One that has just become slow reads as fast whenever a sync begins.
+/// How long a disk counts as slow after a slow measurement. A disk that has just become slow still looks fast at the
+/// start of each sync.
 const SLOW_DISK_KEPT: Duration = Duration::from_secs(3);
 
 /// How fit a node is to lead; the best first.

@@ -1,4 +1,4 @@
-//! Tells replicas and shards that are stuck from those that catch up or hold an election. Pure.
+//! Distinguishes replicas and shards that are stuck from those that are catching up or electing a leader. Pure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

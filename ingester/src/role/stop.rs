@@ -193,7 +193,8 @@ fn has_other_voters(group: &RaftGroup) -> bool {
     group.members().voters.len() > 1
 }
 
-/// Takes the right to stop, if no group needs this node. A node that has to wait does not keep it from nodes of other groups.
+/// Takes the right to stop, if no group needs this node. A node that has to wait does not hold the right meanwhile, so
+/// nodes of other groups can stop.
 async fn request_stop<F: Future<Output = Vec<u32>>>(
     session: &ClusterSession,
     needed_by: impl Fn() -> F,

@@ -51,7 +51,7 @@ pub(super) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), D
 /// How long steps may fail before an alarm is raised; with short windows, as long as a window.
 const ALARM_DELAY_MAX: Duration = Duration::from_secs(300);
 const ALARM_DELAY_MIN: Duration = Duration::from_secs(30);
-/// Where late samples are accepted, a cut waits at most one in this many parts of a window.
+/// Where late samples are accepted, a cut waits at most a quarter of a window.
 const ALLOWANCE_PART: i64 = 4;
 /// Deleted series are removed once they take this share of a head. Apply goes through all series for it.
 const DELETED_PERCENT_MIN: u64 = 1;

@@ -23,7 +23,7 @@ use super::machine::SealedWindow;
 
 /// How often the late head is checked: senders may be waiting for room.
 const ROUND: Duration = Duration::from_millis(500);
-/// A late head is cut at the age of one in this many parts of a window.
+/// A late head is cut when it is a quarter of a window old.
 const AGE_PART: u64 = 4;
 /// How long it must have had no new sample to count as a finished catch-up.
 const QUIET: Duration = Duration::from_secs(60);

@@ -1,8 +1,9 @@
 //! Lets an alerting rule go on without the clusters that are away.
 //!
-//! That is right only if one label tells their series from those of the other clusters, and each series of the result depends on one
-//! value of that label alone. The ruler then leaves the alerts of the absent clusters as they are. In doubt, the rule fails. With
-//! `warn` it has a partial result instead, which then counts as complete only for the own cluster.
+//! That is correct only if one label separates the series of the absent clusters from those of the others, and each
+//! series of the result depends on a single value of that label. The ruler then leaves the alerts of the absent
+//! clusters as they are. In doubt, the rule fails. With `warn`, the rule gets a partial result instead, which counts as
+//! complete only for the local cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

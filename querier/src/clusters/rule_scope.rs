@@ -1,8 +1,8 @@
 //! Chooses the clusters that a rule reads.
 //!
-//! A rule reads its own cluster, so that another cluster's outage stops no alert here and its series fire none. Without a
-//! setting there are two exceptions: a rule also reads the clusters that its matchers name, and the rules of a cluster that was
-//! bootstrapped when all rules were global stay so.
+//! A rule reads only its own cluster, so that another cluster's outage stops no alert here, and its series fire none.
+//! If no scope is set, there are two exceptions. A rule also reads the clusters that its matchers name. And if a
+//! cluster was bootstrapped when all rules were global, its rules stay global.
 
 use std::sync::Arc;
 

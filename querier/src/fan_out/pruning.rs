@@ -219,8 +219,9 @@ fn covers(checked: &[Selection], wanted: &[Selection]) -> bool {
     })
 }
 
-/// Returns whether a matcher refuses an external label of a cluster, and takes that of another. An assumed cluster may have series with
-/// any value, as those of its spokes, so for it the matcher must take nothing but the values of known clusters.
+/// Returns whether a matcher rejects an external label of `known`, and matches that of another cluster. An assumed
+/// cluster may have series with any value, such as those of its spokes. So for such a cluster, the matcher must match
+/// only values of known clusters.
 fn asks_for_others(matchers: &[Matcher], known: &KnownCluster, all: &[HeldCluster]) -> bool {
     let takes_others = |matcher: &Matcher| {
         let values = || all.iter().filter_map(|other| other.external.get(&*matcher.name));

@@ -36,7 +36,8 @@ use crate::metrics::EntryCounters;
 
 /// How many connections a read tries, unless the entry has more addresses than that.
 const ATTEMPTS_MIN: usize = 3;
-/// How many are greeted before an entry counts as unreachable. A balancer may choose the dead one of two servers several times.
+/// How many connections are tried before an entry counts as unreachable. A balancer may choose the dead one of two
+/// servers several times.
 const GREETINGS_MIN: usize = 8;
 /// The time between the starts of two greetings.
 const GREETING_INTERVAL: Duration = Duration::from_millis(75);
@@ -44,7 +45,8 @@ const GREETING_INTERVAL: Duration = Duration::from_millis(75);
 const ANSWERED_RETRIES_MAX: usize = 1;
 /// The pause before a read tries an address a third time. A load balancer needs a moment to notice a server that has stopped.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
-/// How long hedges share a connection. An older one may have died together with the usual one, or be that of the read's last hedge.
+/// How long hedges share a spare connection. An older spare may have died together with the usual connection, or may be
+/// the one on which the read's last hedge is stuck.
 const SPARE_AGE_MAX: Duration = Duration::from_secs(1);
 /// How long a connection is kept after its last use. Pods come back under new addresses.
 const IDLE_MAX: Duration = Duration::from_secs(600);

@@ -58,7 +58,7 @@ pub(crate) enum Presence {
 /// The reason of an entry that has neither answered nor failed.
 pub(super) const NOT_ANSWERED: &str = "it has not answered yet";
 
-/// All metrics whose series carry one of some own values of an external label.
+/// The metrics whose series have their own label with the name of an external label, and one of these values.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct OwnMetrics {
     pub(crate) label: String,
@@ -80,7 +80,8 @@ impl KnownCluster {
             // Only clusters that are ready have labels that count for `since` and `mirror_of`.
             ready: !configured.is_empty(),
             external: configured.clone(),
-            // Only a guess. Without it, readers before 0.8.0 would need this cluster for every query, and Thanos for none.
+            // This is only a guess. Without it, readers before 0.8.0 would need this cluster for every query, and would
+            // never ask Thanos.
             own_values: configured.keys().map(|name| (name.clone(), Some(BTreeSet::new()))).collect(),
             presence: Presence::Assumed { reason },
             ..Self::default()

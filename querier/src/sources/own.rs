@@ -95,7 +95,8 @@ impl Source for OwnSource {
 
     async fn changes(&self, since: &DataMark, selects: &[SelectRequest]) -> Option<SourceChanges> {
         let uuid = self.known.as_ref()?.uuid.clone();
-        // Other queriers learn of new external labels late, so the era says it. XOR lets the view's own era be restored.
+        // Other queriers learn of new external labels late, so a hash of the labels is mixed into the era. With XOR,
+        // the view's own era can be restored.
         let labels = xxh3_64(self.view.external.label_set().as_bytes());
         let mut mark = since.clusters.get(&uuid).cloned().unwrap_or_default();
         mark.era ^= labels;

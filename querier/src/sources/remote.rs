@@ -114,7 +114,8 @@ impl RemoteQuerier {
         clusters: Vec<KnownCluster>,
         options: Arc<SourceOptions>,
     ) -> Self {
-        // Whether any cluster is missing is unknown, so only a caller that cannot pass on a warning fails.
+        // An unknown list may contain no cluster at all. So the query fails only if its caller cannot pass on a
+        // warning.
         let options = if entry.is_unknown_list() && options.completeness == Completeness::Strict {
             Arc::new(SourceOptions { completeness: Completeness::Partial, ..SourceOptions::clone(&options) })
         } else {
@@ -343,7 +344,7 @@ impl RemoteQuerier {
         let timeout = self.options.timeout;
         tokio::time::timeout(timeout, response).await.unwrap_or_else(|_| {
             let error = self.error(ErrorKind::Timeout, &format!("no answer within {timeout:?}"));
-            // The query's next request must not wait as long again. The first error is kept.
+            // Give up the entry, so that the query's next request does not wait for it again. The first error is kept.
             let _ = self.failed.set((error.kind, error.message.clone()));
             Err(error)
         })
@@ -361,7 +362,7 @@ impl RemoteQuerier {
             Ok(response) => response,
             Err(error) => {
                 if error.kind == ErrorKind::Timeout {
-                    // The evaluation must not wait as long again. The first error is kept.
+                    // Give up the entry, so that the evaluation does not wait for it again. The first error is kept.
                     let _ = self.failed.set((error.kind, error.message));
                 }
                 return None;

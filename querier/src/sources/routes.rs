@@ -12,10 +12,11 @@ use model::labels::quote;
 use super::known::{KnownCluster, NOT_ANSWERED, Presence};
 use super::watch::WatchedStatus;
 
-/// Replaces a cluster by an assumed one if it has the id of the own cluster or of a nearer one, but other labels. Requests name clusters
-/// by their ids, so only one of the two could be read, and the other would vanish from answers.
+/// Finds each cluster that has the id of the local cluster or of a nearer one, but other external labels, and replaces
+/// it by an assumed cluster, which is reported as missing. Requests name clusters by their ids, so only one of the two
+/// could be read, and the other would silently vanish from answers.
 fn refuse_copies(name: &str, own: Option<&KnownCluster>, candidates: &mut [(usize, KnownCluster)]) {
-    // Which one is the copy must not change when one of them fails.
+    // A fixed order, so that the same cluster counts as the copy even when one of the two fails.
     candidates.sort_by_key(|(entry, known)| (known.path.len(), *entry));
     let mut originals: BTreeMap<&str, &KnownCluster> =
         own.into_iter().filter(|own| own.ready).map(|own| (own.uuid.as_str(), own)).collect();
@@ -91,8 +92,8 @@ fn find_lister(known: &KnownCluster) -> Option<&String> {
     known.path.iter().rev().find(|hop| **hop != known.uuid)
 }
 
-/// Drops each assumed cluster whose labels and times another querier's list has as well: both mean the same cluster. Two entries of
-/// one list are different clusters, even with equal labels.
+/// Drops each assumed cluster if another querier lists a cluster with the same labels and time range: both are the same
+/// cluster. Two entries of one querier's list are different clusters, even with equal labels.
 pub(crate) fn drop_answered_assumptions(own: Option<&KnownCluster>, routes: &mut [Vec<KnownCluster>]) {
     // One at a time, so that one of several equal assumptions stays.
     for entry in (0..routes.len()).rev() {

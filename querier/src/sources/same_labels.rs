@@ -24,7 +24,8 @@ pub(crate) fn leave_one(
         let chosen = all.iter().copied().find(is_live).unwrap_or(mirrored);
         let held = entries[chosen].1.clusters.clone();
         for other in all.into_iter().filter(|entry| *entry != chosen) {
-            // Labels only pair up the clusters of entries that have several. A rename reaches a cluster and its mirror apart.
+            // Labels are compared only if an entry has several clusters, since a cluster and its mirror may be renamed
+            // at different times.
             let has_one = |entry: usize| entries[entry].1.clusters.as_ref().is_some_and(|all| all.len() == 1);
             if has_one(chosen) && has_one(other) {
                 ways[other].clear();

@@ -4,7 +4,8 @@
 //! no querier has answered in a round. Its last announcement is kept. Now and then all addresses are surveyed, to see whether they
 //! lead to the same clusters. The watch begins again when the addresses no longer lead to the querier or cluster that it follows.
 //!
-//! A querier that cannot read a cluster may only be cut off from it. It is left for another that can read more.
+//! A querier that cannot read a cluster may merely be cut off from that cluster. So the watch moves to another querier
+//! if that one can read more.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -49,7 +50,8 @@ const FIRST_WORD_MAX: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(500);
 /// The pause between two searches for a querier that can read its whole cluster.
 const SEARCH_PAUSE: Duration = Duration::from_secs(5);
-/// What is added to that pause while only other clusters are missing: in a mesh, all entries search when one member is lost.
+/// Is added to [`SEARCH_PAUSE`] while the querier can read its own cluster, and lacks only others. In a mesh, all
+/// entries search at once when one member is lost.
 const FURTHER_SEARCH_PAUSE: Duration = Duration::from_secs(25);
 /// How often the round trip is measured.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
@@ -137,7 +139,7 @@ impl WatchedStatus {
         Ok(())
     }
 
-    /// Returns whether the first look at the entry is over.
+    /// Returns whether the first check of the entry has ended: its addresses were surveyed, or it was found to be away.
     pub(crate) fn is_looked_at(&self) -> bool {
         self.is_surveyed || matches!(self.health, EntryHealth::Away { .. })
     }
@@ -278,14 +280,16 @@ fn find_own_cluster(announcement: &Announcement) -> Option<&Cluster> {
     announcement.clusters.iter().find(|cluster| cluster.path.first() == Some(&cluster.uuid))
 }
 
-/// Returns how much a querier can read in full, for comparison: first whether its own cluster, then how many clusters.
+/// Ranks a querier by what it can read in full: first by whether that includes its own cluster, then by the number of
+/// clusters.
 fn rank_readable(clusters: &[KnownCluster]) -> (bool, usize) {
     let readable = || clusters.iter().filter(|known| known.problem().is_none());
     (readable().any(KnownCluster::is_announced_by_member), readable().count())
 }
 
-/// Tells a hub before 0.7.0 from a querier of that time that does not know its cluster yet; both announce only other clusters.
-/// Asked to read no cluster at all, the hub succeeds. The other cannot rule out that its own is meant, and fails.
+/// Fails if a querier before 0.7.0 is still starting, and does not know its own cluster yet. Such a querier announces
+/// only other clusters, just as a hub does. So it is asked to read no cluster at all: a hub succeeds, while a starting
+/// querier fails, since it cannot rule out that its own cluster is meant.
 async fn check_not_starting(client: &mut ClustersClient<Channel>) -> Result<(), WatchError> {
     let request = LabelsRequest { scope: Some(Scope::default()), labels: None };
     let response = tokio::time::timeout(FIRST_WORD_MAX, client.label_names(request)).await;
@@ -314,7 +318,8 @@ impl EntryFollower {
             let began = Instant::now();
             match self.connections.reach(&addresses, |channel| self.begin_watch(channel)).await {
                 Ok((address, watch)) => self.follow_watch(address.to_owned(), watch).await,
-                // A load balancer sent each greeting to a dead server, and a read to a live one.
+                // A read was answered meanwhile, so the entry is up: a load balancer sent only the watches to dead
+                // servers.
                 Err(_) if self.connections.has_answered_since(began) => {}
                 Err(reasons) => {
                     let reasons: Vec<String> =

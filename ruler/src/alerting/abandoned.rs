@@ -17,14 +17,16 @@ use super::moved::drop_group;
 use crate::assignment::live_rulers;
 use crate::groups::GroupWorkers;
 
-/// As long as possible, since rules may only be slow to load. With the next check, it is less than the built-in Alertmanager's hour.
+/// As long as possible, since rules may only be slow to load. But this plus the time until the next check must stay
+/// below the hour after which the built-in Alertmanager resolves the alerts.
 const ABANDONED_AFTER_MS: i64 = 50 * 60_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Runs until it is dropped.
 pub(crate) async fn retire_abandoned_groups(groups: &GroupWorkers) -> Infallible {
     let session = &groups.ports.session;
-    // The rules and rulers with which the alert state last had only known groups. It may be large, so it is read only after a change.
+    // The rules and rulers at the last check that found no unknown group. The alert state may be large, so it is read
+    // again only after they have changed.
     let mut checked = None;
     loop {
         let membership = session.membership();

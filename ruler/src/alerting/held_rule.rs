@@ -17,7 +17,7 @@ pub(crate) type SharedAlerts = Arc<Mutex<RuleAlerts>>;
 /// One alerting rule of a group that this ruler holds.
 #[derive(Clone)]
 pub(crate) struct HeldRule {
-    /// It tells the rule from its namesakes; `None` if the alert state lacks it.
+    /// Distinguishes rules with the same name and labels; `None` if the alert state has no expression for the rule.
     pub(super) expression: Option<RuleExpression>,
     /// Whether its alerts were looked for in former groups under this lease.
     pub(super) has_checked_copies: bool,

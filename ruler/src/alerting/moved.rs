@@ -173,7 +173,8 @@ fn list_loaded<'a>(
     list_identities(group).map(|(index, identity)| (ids[&index], identity)).collect()
 }
 
-/// Returns the candidates that have a namesake among the configured rules, by the first id of those namesakes.
+/// Returns the candidates for which a rule with the same name and labels is configured. The key is the first id of such
+/// rules.
 fn find_former_rules(
     state: &AlertingState,
     groups: &[Arc<LoadedGroup>],
@@ -197,7 +198,8 @@ fn find_former_rules(
 }
 
 impl GroupAlerts {
-    /// Continues the alerts that a rule had in another group; `found` is its first result here, and `name` the first id of its namesakes.
+    /// Continues the alerts that a rule had in another group. `found` is the rule's first result here, and `name` the
+    /// first id of the rules with its name and labels.
     pub(super) async fn adopt_moved(
         &self,
         index: usize,

@@ -80,7 +80,7 @@ impl GroupEvaluator {
         let queriers = self.queriers.clone();
         let queries = futures::stream::iter(run).map(|index| query_rule(&queriers, &group, index, eval_ms));
         let mut results = queries.buffer_unordered(QUERIES_AT_ONCE_MAX).fuse();
-        // Each turn gathers the results that arrive soon after its first one, and stores them together.
+        // Each iteration gathers the results that arrive soon after its first one, and stores them together.
         while let Some(first) = results.next().await {
             let write_deadline = Instant::now() + WRITE_DELAY_MAX;
             let mut writes = Vec::new();

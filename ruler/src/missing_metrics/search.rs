@@ -16,9 +16,9 @@ use crate::load::LoadedGroup;
 use crate::needed_metrics::{NeededJob, NeededMetrics};
 use crate::query::LiveQueriers;
 
-/// How many recording rules one search checks on behalf of their readers. Further ones count as not blind.
+/// How many recording rules one search checks for missing input. Any further ones are assumed to have their input.
 const RECORDERS_MAX: usize = 200;
-/// Through how many recording rules in a row a missing metric is traced.
+/// The longest chain of recording rules through which a missing metric is traced.
 const CHAIN_LENGTH_MAX: usize = 8;
 
 /// A metric without series, or without those of a job.
@@ -34,7 +34,8 @@ type RuleResult = Result<Vec<MissingMetric>, String>;
 /// One search, with what it has learned about recording rules.
 pub(super) struct MetricSearch<'a> {
     check: &'a MetricCheck,
-    /// Whether each is blind, by the lease of its group and its index.
+    /// Whether each checked recording rule is *blind*: it needs a metric that has no series. The key is the lease of
+    /// the rule's group, and the rule's index.
     recorders: HashMap<(String, usize), bool>,
     chain_length: usize,
 }
@@ -94,7 +95,8 @@ impl<'a> MetricSearch<'a> {
         })
     }
 
-    /// Returns whether all rules that may record a metric for a reader are known to be blind. That also holds if all of them set another job.
+    /// Returns whether every rule that may record `metric` for `reader` is known to lack a metric itself. That is also
+    /// true if there is no such rule, as when all of them set another `job`.
     async fn are_recorders_blind(&mut self, reader: &LoadedGroup, metric: &MissingMetric) -> bool {
         let tenant = reader.owner.as_ref().map(|owner| &owner.tenant);
         let groups = self.check.configured.get();

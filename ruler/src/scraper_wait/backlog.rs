@@ -1,8 +1,9 @@
 //! Discards the results of rules that would lack the scrapers' backlog, after a shard has been without a majority.
 //!
-//! The control group may outlive that, so no membership lapses and no group is taken again. Two facts show such an outage together: a query
-//! gets no answer, and a scraper cannot store its samples. Neither is enough alone, since an absent cluster or one sick scraper must not
-//! stop other rules. From then on a result counts as unavailable until no target is behind, for at most [`WAIT_MAX`] from the first one.
+//! The control group may keep its majority meanwhile, so no membership lapses and no rule group is taken again. Two
+//! facts together show such an outage: a query gets no answer, and a scraper cannot store its samples. Neither is
+//! enough alone, since an absent cluster or one sick scraper must not stop other rules. From then on, results count as
+//! unavailable until no target is behind, for at most [`WAIT_MAX`] after the first discarded result.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
@@ -67,7 +68,8 @@ impl ScraperBacklog {
         let first_discarded = Arc::new(OnceLock::<Instant>::new());
         *self.current.lock() = Some(Arc::clone(&first_discarded));
         let mut has_warned = false;
-        // Without a membership the groups are taken again, and wait then. Both waits must not add up.
+        // When the membership is lost, the groups are taken again and wait for the scrapers then. This wait ends, so
+        // that the two do not add up.
         while session.membership().is_some() {
             let answers = scrapers.ask_all(session).await;
             if !answers.has_behind_targets {

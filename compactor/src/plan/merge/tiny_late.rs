@@ -60,7 +60,8 @@ impl<'a> LateWait<'a> {
     }
 }
 
-/// Returns whether the merge of a window would take a part of a waiting group, or only that group. Any other takes the group along for free.
+/// Returns whether merging a window would take only a part of a waiting group, or nothing but that group. A merge that
+/// takes the whole group and other blocks too is fine, since the group then costs nothing extra.
 pub(super) fn disturbs(window: &[&BlockMeta], waiting: &[&BlockMeta]) -> bool {
     let taken = waiting.iter().filter(|meta| window.iter().any(|other| other.id == meta.id)).count();
     taken > 0 && (taken < waiting.len() || taken == window.len())

@@ -169,8 +169,8 @@ pub trait Integration: std::fmt::Debug + Send + Sync {
         false
     }
 
-    /// Returns whether a refusal with a status below 500 passes by itself.
-    fn is_busy(&self, status: u16, _response: &str) -> bool {
+    /// Returns whether an error response with a status below 500 is temporary, so that a retry may succeed.
+    fn is_retryable(&self, status: u16, _response: &str) -> bool {
         status == 429
     }
 

@@ -19,14 +19,15 @@ use crate::account::{MemoryAccount, MemoryCache, MemoryPriority, MemoryShortage}
 
 /// Queries that hold less than this may take the last part of the pool.
 const SMALL_QUERY_BYTES: u64 = 16 << 20;
-/// The last part of the pool: one in this many bytes.
+/// The last part of the pool, which is kept for small queries, is an eighth of it.
 const SMALL_QUERY_SHARE: u64 = 8;
-/// What only rules may use beyond the pool: one in this many of its bytes.
+/// Rules, and only rules, may exceed the pool by a quarter of its size.
 const RULES_SHARE: u64 = 4;
 /// Grafana's alert rules may use half of that.
 const GRAFANA_RULES_SHARE: u64 = 2 * RULES_SHARE;
 
-/// Who waits for a query. Each class has its own permits in queriers and gateways, and the later ones get memory for longer.
+/// Who waits for a query. Each class has its own permits in queriers and gateways. When memory is short, the classes
+/// are refused in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReaderClass {
     /// A dashboard, or any other read that a person can repeat.

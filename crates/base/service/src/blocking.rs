@@ -87,7 +87,7 @@ impl WorkLength {
         }
     }
 
-    /// Runs the work of a read as [`Self::run`] does, but long work takes its turn in a pool.
+    /// Runs the work of a read as [`Self::run`] does, but long work runs in time slices of a pool.
     ///
     /// # Errors
     /// If the work panicked on another thread.

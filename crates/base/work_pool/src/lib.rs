@@ -1,8 +1,9 @@
 //! The threads on which the long work of reads runs: one pool for rules, and one for people.
 //!
 //! The system divides processor time equally among threads. With a thread for each read, a crowd of viewers would leave too little
-//! for rules, and for the async threads that carry heartbeats and writes. So a pool runs one job for each core, and its jobs take
-//! `turns`. A job that can be divided hands its parts to the pool's helpers, of which there is also one for each core.
+//! for rules, and for the async threads that carry heartbeats and writes. So a pool runs one job for each core, and
+//! each job gives way to waiting ones after a *time slice* of 10 ms (`turns`). A job that can be divided hands its
+//! parts to the pool's helpers, of which there is also one for each core.
 //!
 //! Not here: the work of writes and disks, which has the runtime's other blocking threads.
 
@@ -69,9 +70,11 @@ impl WorkPool {
         registry.register("norn_work_pool_wait_seconds", help, WAITS.clone());
     }
 
-    /// Runs a job in its turn. A long one should call [`take_turns`] often. Cancel-safe: a job that has not begun is dropped.
+    /// Runs a job once the pool has room for it. A long job should call [`take_turns`] often. Cancel-safe: a job that
+    /// has not begun is dropped.
     ///
-    /// A single-threaded runtime takes no turns. Its clock may be virtual, and would run on while another runtime has the pool.
+    /// A single-threaded runtime bypasses the pool. Its clock may be virtual, and would keep advancing while the jobs
+    /// of another runtime fill the pool.
     ///
     /// # Errors
     /// If the job panicked.

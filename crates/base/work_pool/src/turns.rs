@@ -1,8 +1,8 @@
 //! Lets a few jobs run at once, each on a blocking thread, and has long ones give way to those that wait.
 //!
-//! 1. A job waits for a turn, in order of arrival and without a thread.
-//! 2. A task watches it run, and marks its turn as over after [`TURN`].
-//! 3. The job sees that in [`take_turns`], and goes to the end of the queue.
+//! 1. A job waits for a permit, in order of arrival and without a thread.
+//! 2. A task watches the job run, and marks its time slice as over after [`TIME_SLICE`].
+//! 3. The job sees the mark in [`take_turns`], returns its permit, and goes to the end of the queue.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{JoinError, spawn_blocking};
 
 /// Long enough that changing threads costs little, and short enough that a small job hardly notices the large ones before it.
-const TURN: Duration = Duration::from_millis(10);
-/// A job that overruns its turn by this much goes on beside the pool. A costly pattern cannot be interrupted, and must not hold up
-/// everybody until it ends.
+const TIME_SLICE: Duration = Duration::from_millis(10);
+/// A job that overruns its time slice by this much loses its permit, and goes on outside the pool. A costly pattern
+/// cannot be interrupted, and must not hold up everybody until it ends.
 const OVERRUN_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
@@ -27,7 +27,7 @@ thread_local! {
     static RUNNING: RefCell<Option<Arc<JobTurn>>> = const { RefCell::new(None) };
 }
 
-/// The turns of one pool. The admission of queries limits how many jobs wait.
+/// The queue of one pool, with a permit for each job that may run. The admission of queries limits how many jobs wait.
 pub(crate) struct TurnQueue {
     turns: Arc<Semaphore>,
     waits: Histogram,
@@ -40,7 +40,7 @@ struct JobTurn {
     is_over: AtomicBool,
 }
 
-/// Ends the turn of this thread's job, also when it panics.
+/// Returns the permit of this thread's job when dropped, also when the job panics.
 struct EndTurn;
 
 impl Drop for EndTurn {
@@ -65,7 +65,7 @@ impl TurnQueue {
 
     pub(crate) async fn run(self: Arc<Self>, job: Job) -> Result<(), JoinError> {
         let (_caller, caller_left) = oneshot::channel::<()>();
-        // A task waits for the turn, because the caller may be a response that its client has stopped reading.
+        // A task waits for the permit, because the caller may be a response that its client has stopped reading.
         let watcher = tokio::spawn(async move {
             let permit = tokio::select! {
                 biased;
@@ -87,7 +87,7 @@ async fn run_watched(job: Job, turn: Arc<JobTurn>) -> Result<(), JoinError> {
     });
     let mut marked_at = Instant::now();
     loop {
-        if let Ok(outcome) = tokio::time::timeout(TURN, &mut thread).await {
+        if let Ok(outcome) = tokio::time::timeout(TIME_SLICE, &mut thread).await {
             return outcome;
         }
         if !turn.is_over.swap(true, Ordering::Relaxed) {
@@ -98,8 +98,9 @@ async fn run_watched(job: Job, turn: Arc<JobTurn>) -> Result<(), JoinError> {
     }
 }
 
-/// Blocks while other jobs have their turns, if that of this thread's job is over. It does nothing on other threads, and is cheap
-/// enough to call for each series. The caller must hold no lock that others need.
+/// Lets the waiting jobs run first, if this thread's job has used up its time slice. Blocks until the job may go on. It
+/// does nothing outside a pool, and is cheap enough to call for each series. The caller must hold no lock that others
+/// need.
 pub fn take_turns() {
     RUNNING.with_borrow(|turn| {
         if let Some(turn) = turn
@@ -117,7 +118,8 @@ pub fn take_turns() {
 mod tests {
     use super::*;
 
-    /// Runs a job that ends only after a later one has run, with one turn for both. Returns whether it then had its turn.
+    /// Runs a job that ends only after a later one has run, with one permit for both. Returns whether the first job
+    /// held the permit at its end.
     async fn overtake(step: fn()) -> bool {
         let queue = TurnQueue::new(1, Histogram::new([1.0]));
         let (begin, begun) = oneshot::channel();

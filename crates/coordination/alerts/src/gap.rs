@@ -19,7 +19,7 @@ use model::{TimeRange, TimestampMs};
 
 use crate::rule::{AlertTimes, RuleOptions};
 
-/// A range of more than this many gaps hardly notices one.
+/// A gap hardly affects a range that is more than this many times as long as the gap.
 const GAPS_PER_RANGE_MAX: i64 = 10;
 /// The time that scrapes and senders get to resume after a long gap.
 const RESUME_MS_MAX: i64 = 60_000;
@@ -42,7 +42,7 @@ pub(crate) struct GapEvidence {
 pub(crate) enum Gap {
     None,
     Tolerated(GapEffect),
-    /// After so long, what was known before says nothing: only the new result decides.
+    /// The gap is longer than the outage tolerance, so the earlier state no longer counts: only the new result decides.
     BeyondTolerance,
 }
 
@@ -75,7 +75,7 @@ pub(crate) fn classify(
         return Gap::None;
     }
     let skipped = is_interrupted.then(|| TimeRange::new(results.start + options.interval_ms, results.end));
-    // A rule that is evaluated during a gap does watch it: `absent(up)` must fire while all scrapers are gone.
+    // A gap is not unwatched if the rule was evaluated during it: `absent(up)` must fire while all scrapers are gone.
     let unwatched = without_samples.filter(|gap| results.start <= gap.start);
     let unwatched_ms = measure_longest_ms(&[skipped, unwatched]).min(results.end - results.start).max(0);
     if unwatched_ms > times.outage_tolerance_ms {

@@ -129,7 +129,8 @@ pub struct RuleAlerts {
     /// Whether the alert state has yet to learn of one of them.
     has_uncommitted_hold: bool,
     committed: BTreeMap<LabelSet, CommittedAlert>,
-    /// In how many changes without a result each alert was sent: the alert state may have it as in any of them, or as `committed` says.
+    /// For each alert, how many changes with it were sent and got no response. The alert state may have the alert as in
+    /// any of those changes, or as in `committed`.
     in_doubt: BTreeMap<LabelSet, u64>,
     /// The link to the rule's expression, as the alert state has it.
     source: Arc<str>,
@@ -330,7 +331,8 @@ impl RuleAlerts {
         self.evaluated_ms
     }
 
-    /// Returns notices that keep the firing alerts so until `ends_at_ms`, in the order of their labels, beginning `after` one of them.
+    /// Returns a notice for each firing alert that makes it end at `ends_at_ms`. The notices are ordered by labels, and
+    /// begin behind the labels in `after`.
     pub fn prolong(
         &self,
         after: Option<&LabelSet>,

@@ -24,7 +24,7 @@ pub struct GrowthRule {
 pub struct NoMoreShards;
 
 impl GrowthRule {
-    /// Returns whether a shard with this many series is to be split, if its turn has come.
+    /// Returns whether a shard with this many series should be split. The split may still have to wait for others.
     pub fn wants_split(&self, state: &ControlState, shard: ShardId, series: u64) -> bool {
         let is_above = |part: u64| self.series_max > 0 && series > self.series_max / part;
         let map = &state.shard_map;

@@ -302,7 +302,8 @@ impl<'a> PlacementPlanner<'a> {
         let placement = &self.state.control;
         let current = &placement.replicas;
         let group = PlannedGroup { placement, wanted, load: &BTreeMap::new(), size: None };
-        // Nobody has asked for five voters, and with three of them in one zone they survive less than three voters do.
+        // The group does not grow if it would then no longer survive the loss of a zone. Nobody has asked for five
+        // voters, and five with three in one zone are less safe than three.
         let repair = self
             .plan_repair(&group)?
             .filter(|next| next.len() <= current.len() || !self.exposes_to_zone(current, next));
@@ -319,7 +320,8 @@ impl<'a> PlacementPlanner<'a> {
             in_progress += 1;
         }
         let mut decided = BTreeSet::new();
-        // All repairs come before any move, so that moves take neither their turns nor their room.
+        // All repairs are planned before any move, so that moves use up neither the limit of concurrent changes nor the
+        // room that repairs need.
         for pass in [PlanningPass::Repairs, PlanningPass::Moves] {
             for (id, shard) in &map.shards {
                 // A change that is under way can always be corrected, or those that wait for a dead node would block all others.
@@ -416,7 +418,8 @@ impl<'a> PlacementPlanner<'a> {
             match self.choose_host(group, &next) {
                 Ok(host) => next.push(host),
                 Err(obstacle) => {
-                    // Four voters survive no more losses than three, and have one more that can fail. Two at least survive a disk.
+                    // Keep the number odd: four voters survive no more losses than three, and have one more that can
+                    // fail. Two are the exception, since their data at least survives the loss of a disk.
                     if next.len() > 2 && next.len().is_multiple_of(2) {
                         next.pop();
                     }

@@ -113,7 +113,8 @@ impl ClusterSettings {
         former.extend(self.external_labels.clone());
         former.retain(|(name, value)| !value.is_empty() && labels.get(name) != Some(value));
         if let Some(at_ms) = at_ms {
-            // No series has lost a label that goes before its border, so a corrected typo leaves no trace.
+            // A label that is removed before its border was never left out of any series. It need not be remembered, so
+            // a corrected typo leaves no trace.
             former.retain(|label| {
                 !borders.iter().any(|border| border.label == *label && at_ms < border.from_ms)
             });

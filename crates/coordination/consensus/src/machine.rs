@@ -307,7 +307,7 @@ impl MachineShared {
         Ok(covered)
     }
 
-    /// When running in place, others get a turn after each step, so that simulations explore every order.
+    /// When running in place, other tasks may run after each step, so that simulations explore every order.
     fn steps_at_once(&self) -> usize {
         if self.execution == ExecutionMode::Threads { STEPS_AT_ONCE } else { 1 }
     }

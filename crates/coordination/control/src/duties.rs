@@ -159,7 +159,8 @@ impl ControlLeader {
             }
         }
         commands.extend(self.first_limits(state));
-        // This state still has that ingester as live, so the planner might give it the vote of one that is. The next round knows better.
+        // This state still shows the expiring ingester as live, so the planner might give it the vote of a live one.
+        // Leave planning to the next round.
         if expires_ingester {
             return commands;
         }

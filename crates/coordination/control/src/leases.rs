@@ -99,8 +99,9 @@ impl LeaseTable {
         true
     }
 
-    /// Notes a heartbeat that may not be answered, for lack of a majority. That gives the member no right, but a leader that regains its
-    /// majority in the same term must not take it for silent: a scraper would lose the scrapes that it holds.
+    /// Notes a heartbeat that cannot be answered for lack of a majority. This gives the member no right. But if the
+    /// leader regains its majority in the same term, it must not treat the member as silent: a scraper would lose the
+    /// scrapes that it holds.
     pub(crate) fn note_alive(&self, node: NodeId, epoch: Epoch, now: Instant) {
         if let Some(heard) = self.heard.lock().get_mut(&node).filter(|heard| heard.epoch == epoch) {
             heard.at = heard.at.max(now);

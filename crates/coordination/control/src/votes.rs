@@ -15,8 +15,8 @@ use session::{NumberSetting, SharedSettings};
 use crate::ControlPlane;
 use crate::leases::LeaseTable;
 
-/// A compactor has left once it has been gone for this many leases. Until then it may be restarting, and the survivor of two must
-/// not decide alone.
+/// A compactor counts as having left once it has been gone for this many leases. Until then it may be restarting, and
+/// if there are only two, the other one must not form a majority alone.
 const LEASES_UNTIL_LEFT: u32 = 3;
 
 /// The names of members by the digest of their value.
@@ -26,7 +26,8 @@ impl LeaseTable {
     /// Returns the values that more than half of a role have loaded, and for ingesters the other numbers in force.
     pub(crate) fn find_agreed(&self, state: &ControlState, role: MemberRole, now: Instant) -> AgreedSettings {
         let mut agreed = self.find_majorities(state, role, now);
-        // Before all were heard there may be a majority, with a newer value than the one that this node remembers.
+        // Wait for a heartbeat of every live ingester: those not heard yet may complete a majority for a newer value
+        // than this node remembers.
         if role == MemberRole::Ingester && state.live(role).all(|member| self.has_heartbeat(member)) {
             for setting in NumberSetting::ALL {
                 if let Some(value) = self.update_number(&agreed, setting) {

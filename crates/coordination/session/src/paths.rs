@@ -55,7 +55,8 @@ pub struct PeerPaths {
 pub struct PeerPath {
     peer: String,
     relay: Option<String>,
-    /// Makes the path another one once its connection is dropped, so that no stream stays on that.
+    /// How often the connection was dropped. Each drop makes the path compare as changed, so that no stream stays on
+    /// the old connection.
     drops: u64,
 }
 
@@ -231,7 +232,7 @@ impl PeerPaths {
         let responder = match response {
             Ok(response) => Responder::Ingester(NodeId(response.into_inner().node)),
             Err(status) if is_unreachable(&status) => return None,
-            // Other roles than ingesters lack this method, and their refusal shows as much as a response.
+            // Only ingesters have this method. The refusal of another role still proves that the link works.
             Err(status) if status.code() == Code::Unimplemented => Responder::OtherRole,
             Err(_) => return Some(path),
         };

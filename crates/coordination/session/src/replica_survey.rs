@@ -1,7 +1,8 @@
 //! Decides which replicas work, from what ingesters say of themselves. Pure.
 //!
-//! A replica works if it leads or follows, has the entries, and its disk does not hang. The alarms, the planner, the status,
-//! `norn doctor` and a stopping ingester all ask here. A membership says none of this: its heartbeats touch no disk.
+//! A replica works if it is a leader or follower, has caught up, and its disk does not hang. The alarms, the planner,
+//! the status, `norn doctor` and a stopping ingester all use this module. A live membership proves none of this, since
+//! heartbeats touch no disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

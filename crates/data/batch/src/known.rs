@@ -1,4 +1,5 @@
-//! Replaces the labels of series that a shard knows by their refs, so that they need not pass through its log.
+//! Replaces labels with refs for the series that a shard already knows, so that the labels need not pass through the
+//! shard's log.
 
 use bytes::Bytes;
 use model::SeriesRef;

@@ -82,7 +82,7 @@ pub struct BatchOutcome {
     pub duplicate: u64,
     /// Staleness markers that were not stored because their series continues: success.
     pub skipped_markers: u64,
-    /// Those of the duplicates that are deltas with an origin.
+    /// How many of the duplicates are deltas with an origin.
     pub repeated_deltas: u64,
     /// Refused as [`RefusalKind::Conflicting`].
     pub conflicting: u64,

@@ -53,7 +53,7 @@ pub struct ObjectBucket {
 #[derive(Clone, Debug, Default)]
 pub struct LastTestWrite(Arc<Mutex<Option<String>>>);
 
-/// Something was not built, since the bucket would not take it.
+/// Work was not started because the last test write to the bucket failed.
 #[derive(Debug, thiserror::Error)]
 #[error("the last test write to the bucket failed: {0}")]
 pub struct FailedTestWrite(String);
@@ -122,12 +122,13 @@ impl ObjectBucket {
         }
     }
 
-    /// Returns what follows the outcome of the test writes.
+    /// Returns a handle that always shows the outcome of the latest test write.
     pub fn last_test_write(&self) -> LastTestWrite {
         self.last_test_write.clone()
     }
 
-    /// Returns once a write has failed since the last return. For one caller.
+    /// Waits until a write fails, or returns at once if one has failed since the last call. Only one task may call
+    /// this.
     pub async fn write_failed(&self) {
         self.write_failed.notified().await;
     }

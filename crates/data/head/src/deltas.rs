@@ -1,8 +1,11 @@
 //! Adds deltas to their series, which is stored as a running total. The total's only state is the series' own samples.
 //!
-//! Invariants: a counted delta that ends at or after the last cut has a sample at its end, so one without is new; a total that
-//! starts, or continues after a pause, has a *baseline* sample before it, so that `increase` sees the first delta.
-//! A sample at another time than the end of its delta has a [`DeltaMark`].
+//! Invariants:
+//! 1. Each counted delta that ends at or after the last cut has a sample at its end time. So a delta without such a
+//!    sample is new.
+//! 2. A total that starts, or continues after a pause, has a *baseline* sample before it, so that `increase` sees the
+//!    first delta.
+//! 3. A sample at another time than the end of its delta has a [`DeltaMark`].
 //!
 //! Only deltas with a [`DeltaOrigin`] follow the rules of cluster level 9, so older logs replay as they were applied.
 //!
@@ -22,8 +25,9 @@ use crate::state::{HeadState, SampleVerdict};
 const INTERVAL_MS_MAX: i64 = 600_000;
 /// How often OpenTelemetry's SDKs export by default. A longer pause or delay shows in a graph.
 const USUAL_INTERVAL_MS: i64 = 60_000;
-/// How much later than otherwise a total's zero is at most. Another stored form of the series may have had the previous total, whose
-/// overtaken deltas lie just after its end. Readers merge the forms, and a zero among those would hide one or count it again.
+/// The maximum delay of the zero that starts a total. The previous total may be in another stored form of the series,
+/// with the samples of out-of-order deltas just after its end. Readers merge the forms, and a zero among those samples
+/// would hide a delta or count it twice.
 const ZERO_DELAY_MS_MAX: i64 = 100;
 /// Beyond this many exponential buckets, a total gets a coarser schema. OpenTelemetry's SDKs keep 160 on each side.
 const TOTAL_BUCKETS_MAX: usize = 320;
@@ -41,7 +45,7 @@ pub(crate) struct IncomingDelta {
 }
 
 impl IncomingDelta {
-    /// Returns the mark of a sample that is stored for it at some time.
+    /// Returns the mark for a sample that is stored for this delta at `time_ms`, if it needs one.
     fn mark_at(&self, time_ms: TimestampMs) -> Option<DeltaMark> {
         let is_late = time_ms.ms_since(self.interval.end) > USUAL_INTERVAL_MS;
         let mark = if is_late { DeltaMark::Late } else { DeltaMark::Uneven };
@@ -148,7 +152,8 @@ impl HeadState {
         self.append_with_baseline(delta, zero, (end_ms, delta.value.clone()))
     }
 
-    /// Appends a baseline and a total. If there is no room before the total's time, the baseline takes that, and the total is 1 ms later.
+    /// Appends a baseline and a total. If the baseline does not fit before `end_ms`, it is stored at `end_ms`, and the
+    /// total 1 ms later.
     fn append_with_baseline(
         &mut self,
         delta: &IncomingDelta,
@@ -178,7 +183,8 @@ impl HeadState {
         };
         // A baseline before each delta would halve the mean distance of samples, by which `rate` extrapolates.
         let was_idle = start_ms.ms_since(newest_ms) > end_ms.ms_since(start_ms) / 2;
-        // Without room before the end, a baseline delays the total. That is worth it only if an anchored range could not see the old one.
+        // A baseline that does not fit before the delta's end delays the total. That is worth it only if the previous
+        // total is too old for an anchored range to see.
         let was_long_idle = delta.origin.is_some() && start_ms.ms_since(newest_ms) > USUAL_INTERVAL_MS;
         if was_idle && (baseline_ms < end_ms || was_long_idle) {
             return self.append_with_baseline(delta, (baseline_ms, before), (end_ms, total));
@@ -199,12 +205,14 @@ impl HeadState {
                 let before = at.checked_sub(1).map(|before| earlier.value(before));
                 return Some(judge_repeated(before.as_ref(), &earlier.value(at), &delta.value));
             }
-            // It may be a retry or another worker's. A refusal neither counts twice nor loses it silently.
+            // The delta may be a retry, or a new one from another worker. Refusing it neither counts it twice nor loses
+            // it silently.
             if self.recent_deltas.may_have_forgotten(end_ms) {
                 return Some(conflict_with(&earlier.value(at)));
             }
         }
-        // No sample can show its end any more, and only blocks know whether there is one.
+        // The delta ends before the last cut: no sample can be added there, and only the blocks know whether one
+        // exists.
         if end_ms < self.sealed_until_ms {
             return Some(SampleVerdict::Refused(RefusalKind::TooOld));
         }
@@ -256,7 +264,8 @@ impl HeadState {
     }
 }
 
-/// Judges a delta whose end has a sample, before the rules are strict. It is a duplicate unless the total rose there by another amount.
+/// Judges a delta that ends at an existing sample, by the older, lenient rules. The delta is a duplicate, unless the
+/// total rose at that sample by another amount.
 fn judge_repeated(before: Option<&SampleValue>, stored: &SampleValue, delta: &SampleValue) -> SampleVerdict {
     let amount = |value: &SampleValue| match value {
         SampleValue::Float(float) => *float,

@@ -132,8 +132,8 @@ impl ExemplarStore {
         self.put(series, exemplar.clone());
     }
 
-    /// Returns whether an exemplar that was just pushed is known not to be stored. One that may have been stored before is not, since
-    /// senders repeat theirs, and take a drop for a loss.
+    /// Returns whether an exemplar that was just pushed is known not to be stored. Returns `false` if it may have been
+    /// stored earlier, since senders repeat their exemplars, and would treat a reported drop as a loss.
     pub(crate) fn has_dropped(&self, series: &LabelSet, exemplar: &Exemplar) -> bool {
         if !unmarked_exemplar(exemplar).has_short_labels() {
             return true;

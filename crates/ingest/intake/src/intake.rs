@@ -93,7 +93,8 @@ pub struct Intake {
 }
 
 impl Intake {
-    /// Creates an intake that writes to an appender. `marks_owners` says whether that takes the marks of [`batch::owners`].
+    /// Creates an intake that writes to an appender. `marks_owners` says whether the appender accepts the marks of
+    /// [`batch::owners`].
     pub fn new(
         appender: Arc<dyn Appender>,
         pairs: Arc<dyn HaPairs>,
@@ -206,7 +207,7 @@ impl Intake {
                 PushOutcome { verdict, ..self.append(protocol, request).await? }
             }
         };
-        // Neither is a loss, and a sender treats a count of zero as a failure.
+        // These dropped samples count as written: they are no loss, and a sender treats a count of zero as a failure.
         for points in [&ha_drops.standby, &relabel_drops] {
             outcome.samples += points.samples;
             outcome.histograms += points.histograms;
@@ -286,7 +287,8 @@ fn count_written(outcome: &AppendOutcome) -> u64 {
     outcome.accepted + outcome.duplicate
 }
 
-/// Runs a decoder off the async threads. A panic refuses the request, which would cause it again.
+/// Runs a decoder off the async threads. After a panic the request is refused for good, since a retry would panic
+/// again.
 pub(crate) async fn decode_off_thread<T: Send + 'static>(
     decode: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
 ) -> Result<T, StorageError> {

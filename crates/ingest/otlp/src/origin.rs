@@ -1,4 +1,5 @@
-//! The origin of a delta: a hash of what its sender gave and its series does not keep. It tells equal deltas from a retry.
+//! The origin of a delta: a hash of the fields that its sender gave and its series does not keep. The origin
+//! distinguishes a retry from another delta with the same time and amount.
 //!
 //! Invariant: the same point has the same hash in every request, process and release. Otherwise its retry would count twice.
 

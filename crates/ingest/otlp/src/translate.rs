@@ -25,8 +25,8 @@ use crate::wire::{
 const TARGET_INFO_STEP_MS: i64 = 150_000;
 /// How many samples of `target_info` one resource gets at most; a request covers a few seconds or minutes.
 const TARGET_INFO_MAX: i64 = 100;
-/// How many samples of `target_info` all resources of a request get at most: two points far apart make a hundred. The largest
-/// request has room for one or two for each of its resources.
+/// The maximum number of `target_info` samples for all resources of a request. Two points that are far apart already
+/// cause a hundred. The limit allows one or two for each resource of the largest request.
 const TARGET_INFO_SAMPLES_MAX: usize = 1_000_000;
 
 /// How many bytes the labels of all series of a request take at most: one long attribute of a resource would otherwise be
@@ -356,7 +356,7 @@ impl<'a> SeriesCollector<'a> {
             return Err(PointError::TooMuchTargetInfo { samples_max: TARGET_INFO_SAMPLES_MAX });
         }
         let oldest = last - TARGET_INFO_STEP_MS * TARGET_INFO_MAX;
-        // On multiples of the step, requests that all have one stale point repeat the same samples instead of adding new ones.
+        // Align to the step, so that requests with the same stale point repeat the same samples, and add no new ones.
         let first =
             if first < oldest { oldest.align_down(TARGET_INFO_STEP_MS) + TARGET_INFO_STEP_MS } else { first };
         let times = (first.0..last.0).step_by(TARGET_INFO_STEP_MS as usize).map(TimestampMs).chain([last]);

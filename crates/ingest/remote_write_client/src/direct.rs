@@ -2,7 +2,8 @@
 //!
 //! A proxy or a broken backend also answers 400. So stored samples count as refused only if the response has counts of written samples,
 //! or if the probes that follow it are all accepted. A probe has no samples, so nothing that was partly stored is sent twice.
-//! Probes miss a fault that has already passed, so a request of which surely nothing was stored is then sent once more.
+//! Probes cannot detect a fault that has already ended. So if certainly nothing of the request was stored, the request
+//! is sent once more after the probes.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -25,10 +26,11 @@ const HISTOGRAMS_DISABLED: &str = "native histograms are disabled";
 /// A body that is no protobuf message, so that every receiver refuses it.
 const INVALID_BODY: &[u8] = &[0xff];
 
-/// How many probes in a row must agree. So many reach each backend of a small pool.
+/// How many consecutive probes must agree: enough to reach each backend of a small pool.
 const PROBES_IN_A_ROW: u64 = 8;
 
-/// How long no refusal is final after a probe was refused. Sooner or later, a row of probes would miss a broken backend.
+/// For this long after a probe was refused, no refusal is final. Otherwise a series of probes would sooner or later
+/// miss the broken backend, and blame the samples.
 const REFUSED_PROBE_MEMORY: Duration = Duration::from_secs(60);
 
 /// Writes the body of a request.
@@ -242,7 +244,8 @@ impl DirectClient {
         }
     }
 
-    /// Checks that a receiver answers, and not a proxy that accepts everything. With 1.0, any 200 moves a position.
+    /// Checks that a real receiver answers, and not a proxy that accepts everything. With remote write 1.0, any 200
+    /// would mark samples as sent.
     async fn check_that_bodies_are_read(&self) -> Result<(), String> {
         for _ in 0..PROBES_IN_A_ROW {
             let response = self.sender.send(RemoteWriteMessage::V1, INVALID_BODY).await;

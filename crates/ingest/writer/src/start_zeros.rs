@@ -1,4 +1,5 @@
-//! Chooses the samples that ask their shard for a zero at their start timestamp. The shard adds it if it is the series' newest sample.
+//! Chooses the samples that ask their shard for a zero at their start timestamp. The shard adds the zero only if the
+//! series has no sample at or after that time.
 
 use cluster::{ClusterLevel, ControlState};
 use model::histogram::CounterResetHint;

@@ -4,10 +4,11 @@
 //! one and usually takes its answer (`sharing`). Otherwise it waits for a permit in the local lane of its `gate`, where each tenant has
 //! a queue (`fair_semaphore`), and is evaluated over a new view of the data. When it turns out to need another source, or to be large,
 //! it exchanges its permit for one in the lane of such queries. If that lane is full, its `context` discards the attempt, and the query
-//! waits there and begins again. A query is *large* if one request to a leader matches more than 2,000 series. While it runs, its long
-//! work waits for turns on the threads of a `work_pool`, and a read of blocks waits for a permit of its gateway. So it waits in four
-//! places: for an equal query, a lane, a thread and a gateway, and one timeout covers them all. However it ends, its permit is
-//! released and its entry removed. If its caller leaves, it first goes on for as long as an equal query may want its answer.
+//! waits there and begins again. A query is *large* if one request to a leader matches more than 2,000 series. While a
+//! query runs, its long work gets time slices on the threads of a `work_pool`, and a read of blocks waits for a permit
+//! of its gateway. So a query waits in four places: for an equal query, a lane, a thread and a gateway, and one timeout
+//! covers them all. However the query ends, its permit is released and its entry removed. If its caller leaves, the
+//! query first goes on for as long as an equal one may want its answer.
 //!
 //! Queries, reads of labels, the queries of rules and those of Grafana's alerts each have their own gate. Every view is `scoped` to
 //! its caller here, so no handler can forget that.

@@ -70,7 +70,8 @@ pub fn query_routes(api: QueryApi) -> RouteTable {
     let alerts =
         Endpoint::new(Read, "/api/v1/alerts", "List alerts").serve(route(&api, rules::alerts, Object));
     let for_viewers = [queries, series, targets_and_rules];
-    // These have no limit, so that an operator can still find and stop the queries that hold all others.
+    // These routes have no limit on connections, so that an operator can still find and stop the queries that hold all
+    // other connections.
     let for_operators = [statuses, cluster_statuses, administration, query_blocks];
     RouteTable::new(for_viewers.iter().flat_map(|group| group(&api)))
         .merge(mimir::without_uploads(alerts))

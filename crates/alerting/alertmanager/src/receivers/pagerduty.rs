@@ -193,7 +193,7 @@ impl Integration for Pagerduty {
         Ok(self.request(input, details)?.into())
     }
 
-    fn is_busy(&self, status: u16, _: &str) -> bool {
+    fn is_retryable(&self, status: u16, _: &str) -> bool {
         status == if self.is_v1 { 403 } else { 429 }
     }
 }

@@ -135,12 +135,12 @@ impl Integration for Sns {
         Ok(HttpMessage { method: "POST", url, headers, body: form.join("&").into_bytes() }.into())
     }
 
-    fn is_busy(&self, status: u16, response: &str) -> bool {
+    fn is_retryable(&self, status: u16, response: &str) -> bool {
         status == 429 || is_temporary(response)
     }
 }
 
-/// Returns whether a refusal passes by itself. SNS reports some with status 400 or 403.
+/// Returns whether an error response is temporary. SNS reports some of those with status 400 or 403.
 fn is_temporary(response: &str) -> bool {
     let code = response.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<'));
     code.is_some_and(|(code, _)| code.contains("Throttl") || code == "ExpiredToken")

@@ -27,7 +27,7 @@ pub fn judge(target: &dyn Integration, status: u16, content_type: &str, body: &[
         true => format!("unexpected status code {status}"),
         false => format!("unexpected status code {status}: {displayed}"),
     };
-    if target.is_busy(status, &displayed) || status / 100 == 5 {
+    if target.is_retryable(status, &displayed) || status / 100 == 5 {
         DeliveryVerdict::Busy(reason)
     } else {
         DeliveryVerdict::Refused(reason)

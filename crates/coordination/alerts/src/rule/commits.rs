@@ -109,8 +109,9 @@ impl RuleAlerts {
         self.committed.get(labels).is_some_and(|known| known.stage.resolved_at_ms.is_some())
     }
 
-    /// Returns the alerts that fired as the alert state has them, and will be gone from it or pending again with the next change. One that
-    /// has no end yet, since its rule is gone or fails, ends at `at_ms`, unless it has expired before.
+    /// Returns the alerts that have fired according to the alert state, and that the next change removes or makes
+    /// pending again. An alert that has no end yet, since its rule is gone or fails, ends at `at_ms`, unless it has
+    /// expired before.
     pub fn leaving(&self, at_ms: TimestampMs) -> Vec<AlertNotice> {
         let fires_no_more =
             |labels: &LabelSet| self.alerts.get(labels).is_none_or(|alert| alert.stage.fired_at_ms.is_none());

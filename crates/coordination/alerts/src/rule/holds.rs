@@ -45,7 +45,8 @@ struct NewResult<'a> {
 }
 
 impl RuleAlerts {
-    /// Notes a time in which the cluster may have stored no samples. It counts at each result until the first one after it.
+    /// Notes a time in which the cluster may have stored no samples. The gap applies to every result up to and
+    /// including the first one after its end.
     pub fn note_gap(&mut self, gap: TimeRange) {
         if self.evaluated_ms.is_some_and(|evaluated_ms| evaluated_ms < gap.end) {
             let known = self.evidence.without_samples.get_or_insert(gap);
@@ -53,12 +54,13 @@ impl RuleAlerts {
         }
     }
 
-    /// Notes for the next result that a recording rule, on which this rule depends, has found something unavailable all this time.
+    /// Notes, for the next result, that a recording rule which this rule depends on failed throughout `gap`, because
+    /// its data was unavailable.
     pub fn note_failed_recording(&mut self, gap: TimeRange) {
         self.evidence.without_recordings = Some(gap);
     }
 
-    /// Notes that nobody may have had the rule since its last result.
+    /// Notes a takeover: it is possible that no ruler has run the rule since its last result.
     pub fn note_takeover(&mut self) {
         self.evidence.is_taken_over = true;
     }
@@ -115,7 +117,8 @@ impl RuleAlerts {
         });
     }
 
-    /// Returns the end of the last hold, and when the last of the held alerts began to fire. The alert state has no more of them.
+    /// Returns when the last hold ends, and when the newest of the held alerts began to fire. The alert state stores
+    /// only these two times, and not each hold.
     pub(super) fn summarize_holds(&self) -> (TimestampMs, Option<TimestampMs>) {
         let mut summary = (TimestampMs::ZERO, None);
         for (labels, hold) in &self.holds {
@@ -127,12 +130,13 @@ impl RuleAlerts {
     }
 }
 
-/// Returns the holds that follow from their summary in the alert state. In doubt an alert is held.
+/// Rebuilds the holds from their summary in the alert state. In doubt, an alert is held.
 pub(super) fn load_holds(
     state: &RuleAlertState,
     alerts: &BTreeMap<LabelSet, RuleAlert>,
 ) -> BTreeMap<LabelSet, AlertHold> {
-    // Below cluster level 8 the state does not say which alerts are held, so all are that fire by now.
+    // Below cluster level 8 the state does not say which alerts are held, so all that were firing at the last
+    // evaluation count as held.
     let fired_by_ms = state.before_gap_ms.unwrap_or(state.evaluated_ms);
     let is_held = |stage: &AlertStage| {
         state.evaluated_ms < state.settled_ms

@@ -27,7 +27,8 @@ impl RuleAlerts {
         stage.lifetime_ms.map_or(TimestampMs::MAX, |ms| evaluated_ms.saturating_add(ms))
     }
 
-    /// Forgets the alerts that the same rule in another group has committed, at least as far advanced.
+    /// Forgets each alert that `successor`, the same rule in another group, has committed. An alert stays if it has
+    /// fired here and is only pending there.
     pub fn forget_continued(&mut self, successor: &Self) {
         self.alerts.retain(|labels, alert| {
             let own = successor.committed.get(labels);

@@ -9,7 +9,8 @@ use super::{PlacementPlan, plan};
 use crate::room::RoomReports;
 use crate::{ControlState, MemberRole};
 
-/// How much longer than for a dead ingester the rebuild waits. The alarm fires meanwhile: afterwards nothing would page for the disk.
+/// How much longer a rebuild waits for a hung disk than for a dead ingester. This lets the alarm fire first: after the
+/// rebuild, nothing would page for the disk.
 const ALARM_HEAD_START: Duration = Duration::from_secs(30);
 
 /// The disks that hang, and when their replicas are given up.

@@ -6,8 +6,9 @@ use super::{PlacementPlan, PlacementPlanner, count_shards_led};
 use crate::room::RoomReports;
 use crate::{ControlCommand, ControlState};
 
-/// Returns the preferred leaders to set, in this order, so that `node` stays that of `shard`. If it would lead too many shards,
-/// it first gives another one away. The list is empty once nothing is left to do, and `None` if no such exchange helps.
+/// Returns the preferred leaders to set, in this order, so that `node` stays the preferred leader of `shard`. If `node`
+/// would lead too many shards, it first gives another shard away. The list is empty once nothing is left to do. Returns
+/// `None` if no such exchange helps.
 pub fn plan_transfer(state: &ControlState, shard: ShardId, node: NodeId) -> Option<Vec<(ShardId, NodeId)>> {
     let map = &state.shard_map;
     let mut exchanges = Vec::new();

@@ -150,7 +150,7 @@ impl Watcher {
         }
         let mut parts = bytes.chunks(if self.accepts_parts { PART_BYTES } else { WHOLE_BYTES_MAX });
         while let Some(part) = parts.next() {
-            // A queued slice would keep the whole snapshot in memory after this turn.
+            // The part is copied, since a queued slice would keep the whole snapshot in memory.
             let part = Bytes::copy_from_slice(part);
             let event = if parts.len() == 0 { Event::Snapshot(part) } else { Event::SnapshotPart(part) };
             let sent = timeout(PART_TIMEOUT, self.send(version, event)).await;

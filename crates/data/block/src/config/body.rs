@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use super::transport::{HEDGE_AFTER, HEDGES_PER_READ_MAX};
 
-/// At this much in each [`HEDGE_AFTER`], the 8 MiB of a query's largest read arrive within ten seconds.
+/// The least progress in each [`HEDGE_AFTER`]. At this rate, a query's largest read of 8 MiB takes at most ten seconds.
 const PROGRESS_BYTES_MIN: usize = 2 << 20;
 
 /// The pieces of a body. It ends without an error only if it is complete.
@@ -28,7 +28,7 @@ pub(super) type BodyPieces = BoxStream<'static, Result<Bytes, HttpError>>;
 
 /// One body, and the attempts that race to deliver it.
 pub(super) struct HedgedBody {
-    /// The first has delivered the latest bytes. The others are hedges, which are not ahead of it.
+    /// The first attempt is the one that delivered the latest bytes. The others are hedges that have not overtaken it.
     attempts: Vec<BodyAttempt>,
     send_hedge: Box<dyn FnMut() -> BodyPieces + Send>,
     on_takeover: Box<dyn FnMut() + Send>,
@@ -40,7 +40,7 @@ pub(super) struct HedgedBody {
 struct BodyAttempt {
     pieces: BodyPieces,
     received_bytes: usize,
-    /// What it had received when the current interval began.
+    /// How many bytes this attempt had received when the current interval began.
     earlier_bytes: usize,
 }
 
@@ -127,7 +127,8 @@ impl HedgedBody {
         Some(piece.slice(piece.len() - new_bytes..))
     }
 
-    /// Begins the next interval if this one has brought enough, or is over.
+    /// Ends the current interval if the first attempt has made enough progress, or the time is up. Drops the hedges
+    /// that do not help, and sends a new one if no attempt is fast enough.
     fn check_progress(&mut self) {
         let progress_bytes = self.attempts[0].progress_bytes();
         if progress_bytes >= PROGRESS_BYTES_MIN {

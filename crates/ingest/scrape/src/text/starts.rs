@@ -14,7 +14,7 @@ use crate::error::ParseError;
 #[derive(Debug)]
 pub(crate) struct StartsReader<'a> {
     current: FamilyReader<'a>,
-    /// Stands at the next `_created` line, once a sample has needed it.
+    /// The reader that runs ahead. It advances to the next `_created` line when a sample needs its start.
     ahead: FamilyReader<'a>,
     /// The value of that line; 0 if there is none.
     start_ms: TimestampMs,
@@ -100,7 +100,8 @@ impl<'a> FamilyReader<'a> {
         self.text.cursor.unescaped(name).strip_prefix(family).is_some_and(|suffix| suffixes.contains(&suffix))
     }
 
-    /// Iterates over the last sample's label names and values as written, without the one that tells the series of a metric apart.
+    /// Iterates over the last sample's label names and values as written, without a histogram's `le` or a summary's
+    /// `quantile`.
     fn metric_labels(&self) -> impl Iterator<Item = [&[u8]; 2]> {
         let bound: &[u8] = match self.text.metric_type {
             MetricType::Histogram => b"le",

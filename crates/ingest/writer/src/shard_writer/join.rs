@@ -26,7 +26,8 @@ use super::send::SampleOrigin;
 use super::{PartResult, ShardAppend, ShardWriter, writer_stopped};
 use crate::parts::{PartSize, ShardPart};
 
-/// So many pushes are sent before their tick. Each holds one of the intake's 128 slots while it waits.
+/// Once this many pushes wait, they are sent without waiting for the tick. Each holds one of the intake's 128 slots
+/// while it waits.
 const WAITING_PUSHES_MAX: usize = 64;
 /// How long a shard's parts are not joined after a refusal. Its cause usually lasts, and each joined batch would be sent in vain.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);

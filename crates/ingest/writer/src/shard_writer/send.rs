@@ -33,7 +33,8 @@ use crate::successor::wait_for_successor;
 /// Timeout of the first attempt, after which another replica is asked. It doubles each time that it is reached, so that a
 /// batch is acknowledged however slow the disks are.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// What each full MiB of a batch adds to it. A leader goes on with a batch whose attempt has ended, so a retry doubles its work.
+/// What each full MiB of a batch adds to the timeout. A leader keeps working on a batch whose attempt has timed out, so
+/// a retry doubles its work.
 const ATTEMPT_TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
 
 /// Response of a shard to a batch.

@@ -142,7 +142,7 @@ async fn wait_for_resend(
     }
 }
 
-/// Returns what the shards report about a receiver; `None` if one has no answer from after its order.
+/// Returns what the shards report about a receiver; `None` if a shard has not reported since it got its order.
 fn collect_reports(
     status: &ClusterStatus,
     name: &str,

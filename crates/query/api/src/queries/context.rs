@@ -2,8 +2,8 @@
 //!
 //! A query is a loop of attempts:
 //! 1. [`QueryContext::admit`] waits for a permit of the query's gate.
-//! 2. The attempt reads from a new view. Only the view learns whether it needs a gateway or another system, and whether it is
-//!    large. So it keeps the [`QueryAdmission`] and asks that before such a read.
+//! 2. The attempt reads from a new view. Only the view learns whether the query needs a gateway or another system, and
+//!    whether the query is large. So the view keeps the [`QueryAdmission`], and asks it before such a read.
 //! 3. [`QueryContext::must_retry`] discards the attempt if that read was refused, or if the view became too old.
 //!
 //! Dropping the context frees the permit, even while a view lives on.
@@ -24,7 +24,8 @@ use crate::{ApiError, AskedQuery, ReadScope};
 
 /// How many views a query tries under one permit, when each becomes too old while it is read.
 const VIEWS_MAX: usize = 3;
-/// A query is large if one request to a leader matches more series. So many take a leader a few milliseconds.
+/// A query is large if one request to a leader matches more series than this. A leader reads this many in a few
+/// milliseconds.
 const SMALL_SERIES_MAX: u64 = 2000;
 
 /// The caller, deadline and admission of one query.
@@ -89,7 +90,7 @@ impl QueryContext {
         QueryAdmission(Some(Arc::clone(&self.permit)))
     }
 
-    /// Returns what ends the wait in [`QueryAdmission::wait_for_cache_bypass`].
+    /// Returns the observer that wakes [`QueryAdmission::wait_for_cache_bypass`].
     pub(super) fn bypass_observer(&self) -> BypassObserver {
         let permit = Arc::clone(&self.permit);
         BypassObserver(Arc::new(move || {

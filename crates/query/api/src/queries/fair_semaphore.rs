@@ -126,7 +126,7 @@ impl FairSemaphore {
     }
 
     fn hand_out(self: &Arc<Self>) {
-        // Sent without the lock: a permit that nobody waits for any more is dropped, and takes it.
+        // Sent without holding the lock: if the waiter has left, the permit is dropped, and dropping it takes the lock.
         while let Some((sender, permit)) = self.next_waiter() {
             drop(sender.send(permit));
         }

@@ -1,15 +1,18 @@
 //! Lets equal queries of many viewers share their work. `key` says which are equal, and `flights` lists those that run.
 //!
-//! A running graph may lack a write that was acknowledged before an equal one arrived. So the later one does not take its answer:
-//! 1. It waits, without a permit, until the running one has filled the result cache.
-//! 2. One of those that waited then runs, and asks what has changed. It began after the others arrived, so they take its answer.
+//! A running range query may miss a write that was acknowledged before an equal query arrived. So the later query does
+//! not take the answer of the running one:
+//! 1. The later query waits, without a permit, until the running one has filled the result cache.
+//! 2. One of the waiting queries then runs, and asks what has changed. It began after the others arrived, so they take
+//!    its answer.
 //!
 //! An instant query shares only with `max_age`, and only if it is about the present. Its time is then rounded down to a multiple
 //! of `max_age`, and it takes one of the recent `answers` for that time, or that of a running query. The rounding needs no state,
 //! so queries that were sent with one time get one timestamp from every querier. Grafana joins the columns of a table by it.
 //!
-//! An error is never taken. An answer that lacks a cluster is shared like any other, with its warning, while that cluster is known to
-//! be away. Any other incomplete answer goes only to those who arrived before its query began.
+//! An error is never shared. An answer that lacks a cluster is shared like any other, with its warning, while that
+//! cluster is known to be away. Any other incomplete answer goes only to the queries that arrived before its evaluation
+//! began.
 //!
 //! A query whose caller leaves goes on while others wait for it, and a moment longer, since Grafana cancels its open requests
 //! just before it sends them again.

@@ -103,7 +103,8 @@ impl Drop for TrackedQuery<'_> {
     }
 }
 
-/// Returns whether a caller may see and cancel the queries of a sender, which takes all of the sender's tenants.
+/// Returns whether `caller` may see and cancel the queries of `sender`. For that, `caller` must have all tenants of
+/// `sender`.
 ///
 /// The right to read a team's series is not enough: a team that shares its series does not share who asks what.
 fn may_see(caller: &Caller, sender: &Caller) -> bool {

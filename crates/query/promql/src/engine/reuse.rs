@@ -35,7 +35,8 @@ use crate::exec::{EvalWorkers, StopReason};
 use crate::plan::StepGrid;
 use crate::value::{MatrixSeries, QueryResult, QueryValue};
 
-/// One in this many steps is kept from before the first one that was asked for: the next query may begin a little earlier.
+/// A cached result also keeps steps from before the requested range, up to an eighth as many as were requested: the
+/// next query may begin a little earlier.
 const EARLIER_SHARE: i64 = 8;
 
 /// A range query whose result may be kept.

@@ -12,8 +12,8 @@ use crate::error::QueryError;
 
 /// How many series a worker takes at a time: enough to pay for the hand-over, few enough to stop soon.
 pub(super) const SERIES_BLOCK: usize = 256;
-/// How many blocks a worker takes of one query before it looks for those of others: workers finish what they began
-/// first, so without turns a small query would wait for the end of a big one. This costs half a block per round.
+/// How many blocks a worker takes of one query before it looks for those of others. Workers finish what they began
+/// first, so without this limit a small query would wait for the end of a big one. This costs half a block per round.
 const BLOCKS_PER_ROUND: usize = 8;
 
 /// Runs work over `0..len` in blocks, in parallel; returns the results in order. Stops at the first error.

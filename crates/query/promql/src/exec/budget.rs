@@ -102,7 +102,8 @@ impl QueryBudget {
         }
     }
 
-    /// Fails when the query was stopped. Long work gives way to other queries here.
+    /// Fails when the query was stopped. If its time slice is over, this blocks while other queries run, so the caller
+    /// must hold no lock that others need.
     pub(crate) fn check(&self) -> Result<(), QueryError> {
         storage::take_turns();
         match self.run.stopped.load(Ordering::SeqCst) {

@@ -51,7 +51,7 @@ async fn run_copy<T: Send + 'static>(
     copied.map_err(|error| ApiError::Internal(format!("the result could not be copied: {error}")))
 }
 
-/// Returns whether an answer with these passing notices lacks nothing but clusters that are known to be away now.
+/// Returns whether all these notices are about clusters that are still known to be away.
 pub(super) fn are_still_true<'a>(notices: impl Iterator<Item = &'a String>, views: &dyn ViewSource) -> bool {
     let mut notices = notices.peekable();
     // Most answers have none, and need no look at the clusters.
@@ -63,12 +63,12 @@ pub(super) fn are_still_true<'a>(notices: impl Iterator<Item = &'a String>, view
 }
 
 impl SharedAnswer {
-    /// Returns whether all that it lacks is still missing, so that a query that arrives now may take it.
+    /// Returns whether every cluster that this answer lacks is still away, so that a new query may reuse the answer.
     pub(super) fn is_valid(&self, views: &dyn ViewSource) -> bool {
         are_still_true(self.passing_notices.iter(), views)
     }
 
-    /// Returns a result and its copy. The caller has reserved `value_bytes` for that.
+    /// Returns a result and its copy. The caller has reserved `value_bytes` for the copy.
     pub(super) async fn copy_from(
         result: QueryResult,
         value_bytes: u64,

@@ -17,7 +17,7 @@ use crate::{QueryAdmission, Steps, ViewSource};
 
 /// How long a flight goes on without a caller. A dashboard's refresh sends its requests again well within that.
 const LINGER: Duration = Duration::from_secs(1);
-/// A graph waits for one that is earlier by at most one in this many of its steps.
+/// A range query waits for an equal one whose range is earlier by at most an eighth of its steps.
 const SHIFT_SHARE: i64 = 8;
 
 #[derive(Default)]
