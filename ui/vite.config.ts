@@ -39,6 +39,11 @@ export default defineConfig({
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     reportCompressedSize: true,
+    rolldownOptions: {
+      input: { index: 'index.html', manual: 'src/manual/main.ts' },
+      // Every process serves the manual's script under a fixed name, also those without `assets/`. So it must import no chunk.
+      output: { entryFileNames: ({ name }) => (name === 'manual' ? 'manual.js' : 'assets/[name]-[hash].js') },
+    },
   },
-  server: { proxy: { '/api': norn, '/-': norn } },
+  server: { proxy: { '/api': norn, '/-': norn, '/docs': norn } },
 });

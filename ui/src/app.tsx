@@ -7,6 +7,7 @@ import { Link, Navigate, Route, Routes, useLocation, useNavigate } from 'react-r
 
 import { placeOfHash } from './alertmanager/api';
 import { useKeptInAddress } from './address';
+import { base } from './api';
 import { mayRead, type Need, useCaller } from './caller';
 import { Chooser, Standpoint } from './clusters/chooser';
 import { useChosenClusters } from './clusters/choice';
@@ -157,6 +158,7 @@ export function App() {
             ))}
           </div>
         ))}
+        <NavLink href={`${base}docs`} label="Manual" style={{ borderRadius: 6, padding: '5px 12px', flexShrink: 0 }} />
       </AppShell.Navbar>
       <AppShell.Main id="main" ref={main} tabIndex={-1} style={{ outline: 'none' }}>
         {current?.isOfOwn && ownAmongMany && <p className="aside">This page shows only {ownAmongMany.name}, whichever clusters are chosen.</p>}

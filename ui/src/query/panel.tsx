@@ -7,6 +7,7 @@ import { type ReactNode, useEffect, useRef, useState } from 'react';
 import { useClusters } from '../clusters/known';
 import { letterOf } from '../format';
 import { Controls } from './controls';
+import { Examples } from './examples';
 import { QueryField, type QueryFieldHandle } from './field';
 import { History, Metrics } from './finder';
 import { remember } from './history';
@@ -111,6 +112,7 @@ export function Panel({ panel, hasFocus, onChange, onShown, children }: PanelPro
         <Tabs.Panel value={panel.tab}>
           <Controls panel={result.data && hasOnlyHistograms(result.data) ? { ...panel, display: 'heatmap' } : panel} onChange={onChange} />
           <Result panel={panel} result={result} onChange={onChange} />
+          {panel.expr === '' && last === 0 && <Examples onPick={pickEarlier} />}
         </Tabs.Panel>
       </Tabs>
       <div className="actions">{children}</div>
