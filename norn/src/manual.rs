@@ -1,16 +1,26 @@
-//! The pages of the manual that the binary serves: all but those on formats and releasing.
+//! The pages of the manual that the binary serves, and their images.
 //!
-//! They are included here, and not in `server`, so that an edit of a page recompiles only this small crate.
+//! They are included here, and not in `server`, so that an edit of a page recompiles only this small crate. A build script could
+//! list them, but then each edit would also recompile the package's end-to-end tests.
 
 use server::manual::Manual;
 
 macro_rules! include_pages {
     ($($path:literal,)*) => {
-        Manual(&[$(($path, include_str!(concat!("../../docs/", $path))),)*])
+        &[$(($path, include_str!(concat!("../../docs/", $path))),)*]
     };
 }
 
-pub(crate) static MANUAL: Manual = include_pages![
+pub(crate) static MANUAL: Manual = Manual { pages: PAGES, images: IMAGES };
+
+static IMAGES: &[(&str, &[u8])] = &[
+    ("images/cluster.png", include_bytes!("../../docs/images/cluster.png")),
+    ("images/clusters.png", include_bytes!("../../docs/images/clusters.png")),
+    ("images/parts.svg", include_bytes!("../../docs/images/parts.svg")),
+];
+
+static PAGES: &[(&str, &str)] = include_pages![
+    "SUMMARY.md",
     "alertmanager-configs.md",
     "alerts.md",
     "architecture.md",
@@ -33,6 +43,7 @@ pub(crate) static MANUAL: Manual = include_pages![
     "not-supported.md",
     "prometheus.md",
     "pushing.md",
+    "releasing.md",
     "retention.md",
     "ruler-api.md",
     "sending.md",
@@ -40,6 +51,7 @@ pub(crate) static MANUAL: Manual = include_pages![
     "stack.md",
     "tenants.md",
     "thanos.md",
+    "troubleshooting.md",
     "usage.md",
     "web-page.md",
     "design/README.md",
@@ -55,6 +67,24 @@ pub(crate) static MANUAL: Manual = include_pages![
     "design/recovery.md",
     "design/replication.md",
     "design/shards.md",
+    "formats/README.md",
+    "formats/alert-book.md",
+    "formats/alertmanager-state.md",
+    "formats/batch.md",
+    "formats/block.md",
+    "formats/bucket-state.md",
+    "formats/chunk.md",
+    "formats/control-state.md",
+    "formats/data-directory.md",
+    "formats/downsampled.md",
+    "formats/gateway-cache.md",
+    "formats/group-snapshot.md",
+    "formats/head-snapshot.md",
+    "formats/histogram.md",
+    "formats/raft-log.md",
+    "formats/shard-log.md",
+    "formats/tsdb.md",
+    "formats/usage.md",
     "kubernetes/eks.md",
     "kubernetes/fleet.md",
     "kubernetes/operate.md",
@@ -118,7 +148,43 @@ pub(crate) static MANUAL: Manual = include_pages![
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+    use std::path::Path;
+
     use super::*;
+
+    const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
+
+    fn add_pages(folder: &Path, pages: &mut BTreeSet<String>) {
+        for entry in std::fs::read_dir(folder).expect("a folder of the checkout") {
+            let path = entry.expect("an entry").path();
+            if path.is_dir() {
+                add_pages(&path, pages);
+            } else if path.extension().is_some_and(|extension| extension == "md") {
+                pages.insert(path.strip_prefix(DOCS).expect("it was found below").display().to_string());
+            }
+        }
+    }
+
+    #[test]
+    fn every_page_is_served_and_is_in_the_contents_once() {
+        let contents = include_str!("../../docs/SUMMARY.md");
+        let mut pages = BTreeSet::new();
+        add_pages(Path::new(DOCS), &mut pages);
+        for page in pages {
+            assert!(PAGES.iter().any(|(path, _)| *path == page), "add {page} to PAGES in norn/src/manual.rs");
+            let entries = contents.matches(&format!("]({page})")).count();
+            assert!(entries == 1 || page == "SUMMARY.md", "list {page} once in docs/SUMMARY.md");
+        }
+    }
+
+    #[test]
+    fn every_image_of_a_page_is_served() {
+        for (page, _) in PAGES {
+            let html = MANUAL.render(page, "../").expect(page);
+            assert!(!html.contains(" (docs/images/"), "add the images of {page} to IMAGES");
+        }
+    }
 
     #[test]
     fn links_to_pages_that_were_merged_still_work() {
@@ -137,13 +203,9 @@ mod tests {
 
     #[test]
     fn every_runbook_is_served_with_all_its_links() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/runbooks");
-        for entry in std::fs::read_dir(folder).expect("the folder exists") {
-            let entry = entry.expect("an entry");
-            let page = format!("runbooks/{}", entry.file_name().display());
-            let html = MANUAL.render(&page, "../").unwrap_or_else(|| panic!("add {page} to MANUAL"));
-            let links = std::fs::read_to_string(entry.path()).expect("a page").matches("](").count();
-            assert_eq!(html.matches("<a href").count(), links, "{page} links to a page that MANUAL lacks");
+        for (page, _) in PAGES.iter().filter(|(page, _)| page.starts_with("runbooks/")) {
+            let html = MANUAL.render(page, "../").expect(page);
+            assert!(!html.contains(" in the source)"), "{page} links to a file that the binary lacks");
         }
     }
 }

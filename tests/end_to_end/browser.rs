@@ -50,6 +50,15 @@ async fn a_browser_shows_the_elected_replica_of_an_ha_pair() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Chromium, node, and npm ci in ui/"]
+async fn a_browser_runs_an_example_and_searches_the_manual() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("norn.yml"), "scrape_configs: []\n").expect("a file");
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=norn.yml"]).await;
+    run("tests/manual.mjs", &[("NORN_URL", format!("http://{}", norn.address))]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
 async fn a_browser_finds_what_matters_among_five_thousand_alerts() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(2);

@@ -73,7 +73,8 @@ async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Response {
     file(&format!("assets/{name}"), &headers)
 }
 
-fn file(name: &str, headers: &HeaderMap) -> Response {
+/// Answers with the built file that has this path below `dist/`, or with 404.
+pub fn file(name: &str, headers: &HeaderMap) -> Response {
     match ASSETS.iter().find(|asset| asset.name == name) {
         Some(asset) => respond(asset, headers),
         None => (StatusCode::NOT_FOUND, "not found\n").into_response(),

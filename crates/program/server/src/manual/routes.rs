@@ -1,0 +1,111 @@
+//! The routes of the manual: its pages and images, the files of its search, and the runbooks that alerts link to.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{Html, IntoResponse as _, Redirect, Response};
+use route_table::{Access, Endpoint, RouteTable, get};
+use tokio::sync::OnceCell;
+
+use super::{CONTENTS, Manual};
+
+const NOT_FOUND: (StatusCode, &str) = (StatusCode::NOT_FOUND, "the manual has no such page\n");
+/// A page loads nothing from elsewhere, and runs no script that is written in it.
+const CONTENT_SECURITY: &str =
+    "default-src 'self'; style-src 'unsafe-inline'; object-src 'none'; base-uri 'none'";
+/// The sections are almost a megabyte, so a reader who goes from page to page should load them once.
+const SECTIONS_CACHING: &str = "private, max-age=300";
+
+struct ServedManual {
+    manual: Manual,
+    /// Is filled by the first search, since most processes never get one.
+    sections_json: OnceCell<Bytes>,
+}
+
+impl Manual {
+    /// Returns the routes below `/docs`, and the one that `runbook_url` points to.
+    pub(crate) fn routes(self) -> RouteTable {
+        RouteTable::with_state(
+            Arc::new(ServedManual { manual: self, sections_json: OnceCell::new() }),
+            [
+                Endpoint::new(Access::Read, "/runbooks/{file}", "Show the runbook of an alert")
+                    .serve(get(serve_runbook)),
+                Endpoint::new(Access::Read, "/docs", "Open the manual's contents and search")
+                    .serve(get(redirect_to_contents)),
+                Endpoint::new(Access::Read, "/docs/{*page}", "Show a page of the manual")
+                    .serve(get(serve_file)),
+            ],
+        )
+    }
+}
+
+/// Answers a browser with HTML, and a program with Markdown, as earlier releases did.
+async fn serve_runbook(
+    State(served): State<Arc<ServedManual>>,
+    Path(file): Path<String>,
+    headers: HeaderMap,
+) -> Response {
+    let page = format!("runbooks/{file}");
+    let vary = [(header::VARY, "Accept")];
+    let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    if accepted.is_some_and(|types| types.contains("text/html")) {
+        return (vary, respond_with_page(served.manual, &page, "../")).into_response();
+    }
+    match served.manual.find_page(&page) {
+        Some(markdown) => (vary, markdown.replace("](../", "](../docs/")).into_response(),
+        None => NOT_FOUND.into_response(),
+    }
+}
+
+/// Leads from `/docs` and `/docs/` to the contents.
+///
+/// The server removes a trailing slash before it looks for a route, so the two look alike here. From `/docs/`, the browser
+/// therefore arrives one folder too deep, and [`serve_file`] sends it back up.
+async fn redirect_to_contents() -> Redirect {
+    Redirect::temporary(&format!("docs/{CONTENTS}"))
+}
+
+async fn serve_file(
+    State(served): State<Arc<ServedManual>>,
+    Path(path): Path<String>,
+    headers: HeaderMap,
+) -> Response {
+    if path.strip_prefix("docs/") == Some(CONTENTS) {
+        // This means "../", but the server would put its external URL before a location that begins with a dot.
+        return Redirect::temporary(&format!("docs/../../{CONTENTS}")).into_response();
+    }
+    if let Some(image) = served.manual.find_image(&path) {
+        let is_svg = path.rsplit('.').next() == Some("svg");
+        let content_type = if is_svg { "image/svg+xml" } else { "image/png" };
+        return ([(header::CONTENT_TYPE, content_type)], image).into_response();
+    }
+    match path.as_str() {
+        "manual.js" | "LICENSES.txt" => ui::file(&path, &headers),
+        "sections.json" => respond_with_sections(&served).await,
+        page => respond_with_page(served.manual, page, &"../".repeat(page.split('/').count())),
+    }
+}
+
+fn respond_with_page(manual: Manual, page: &str, root: &str) -> Response {
+    match manual.render(page, root) {
+        Some(html) => ([(header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY)], Html(html)).into_response(),
+        None => NOT_FOUND.into_response(),
+    }
+}
+
+async fn respond_with_sections(served: &ServedManual) -> Response {
+    let manual = served.manual;
+    // Parsing every page takes too long for a thread that serves requests.
+    let split = move || tokio::task::spawn_blocking(move || Bytes::from(manual.sections_json()));
+    match served.sections_json.get_or_try_init(split).await {
+        Ok(json) => {
+            let headers =
+                [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, SECTIONS_CACHING)];
+            (headers, json.clone()).into_response()
+        }
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("cannot list the sections: {error}\n"))
+            .into_response(),
+    }
+}
