@@ -27,9 +27,23 @@ jobs:
           path: dist/norn-*
           if-no-files-found: error
 
+  site:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - run: cargo install mdbook --version 0.5.2 --locked
+      - run: NORN_SOURCE_URL="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME" .ci/release site
+      - uses: actions/upload-artifact@v7
+        with:
+          name: site
+          path: dist/norn-*
+          if-no-files-found: error
+
   publish:
     if: github.event_name == 'push'
-    needs: build
+    needs: [build, site]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
@@ -74,3 +88,24 @@ jobs:
         run: |
           gh release create "$NORN_TAG" dist/* --verify-tag --prerelease="$PRERELEASE" --title "Norn $VERSION" \
             --notes "[Changes]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$NORN_TAG/CHANGELOG.md). Image: $NORN_IMAGE:$VERSION"
+
+  pages:
+    # The site shows the newest release, so a pre-release leaves it as it is.
+    if: github.event_name == 'push' && !contains(github.ref_name, '-')
+    needs: publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deploy.outputs.page_url }}
+    steps:
+      - uses: actions/download-artifact@v8
+        with: {name: site}
+      - run: mkdir site && tar -C site --strip-components=1 -xf norn-*.manual.tar.gz
+      - uses: actions/upload-pages-artifact@v4
+        with: {path: site}
+      - id: deploy
+        uses: actions/deploy-pages@v4
