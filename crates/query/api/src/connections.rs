@@ -1,7 +1,8 @@
 //! Keeps a part of the listener's connections free of queries, so that probes and pushes never wait behind viewers.
 //!
 //! A request of HTTP/1 holds its connection while it waits, and a full listener accepts no other. So a query is refused at once
-//! when queries hold three quarters of the connections. Grafana's alert rules may use another eighth.
+//! when queries hold three quarters of the connections. Grafana's alert rules may use another eighth, and streams without end
+//! a sixteenth.
 //!
 //! A tenant gets another connection only while it holds fewer than three times as many as are still free for queries. So one tenant's
 //! crowd stops at three quarters of them, and the next at three quarters of the rest.
@@ -84,6 +85,11 @@ impl Drop for HeldConnection<'_> {
             }
         }
     }
+}
+
+/// Returns how many connections streams without end may hold: half of the eighth that no query may take.
+pub(crate) fn endless_streams_max(connections_max: usize) -> usize {
+    connections_max / 16
 }
 
 /// Serves a query, or refuses it if queries hold too many connections.

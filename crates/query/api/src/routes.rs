@@ -6,7 +6,7 @@ use axum::middleware::from_fn_with_state;
 use route_table::Access::{Admin, Cancel, Inspect, Read, ReadAll};
 use route_table::Parameter::{self, Count, Text, Texts, Time};
 use route_table::Reply::{self, List, ListOfTexts, Object};
-use route_table::{Endpoint, Route, RouteTable, get};
+use route_table::{Endpoint, Route, RouteTable};
 
 use crate::connections::{QueryConnections, limit_connections};
 use crate::endpoint::{admin_route, post_route, route};
@@ -213,7 +213,7 @@ fn statuses(api: &Arc<QueryApi>) -> Vec<Route> {
             List,
         )),
         Endpoint::new(Read, "/api/v1/notifications/live", "Stream notifications as server-sent events")
-            .serve(get(notifications::live)),
+            .serve(notifications::live_route(api)),
         Endpoint::new(Read, "/api/v1/features", "List supported features").serve(route(
             api,
             features::features,

@@ -11,6 +11,7 @@ use http::Request;
 use model::TenantScope;
 use promql::EngineConfig;
 use serde_json::Value;
+use tower::ServiceExt;
 
 use crate::QueryLimits;
 use crate::tests::support::{Counts, Memory, NOW_MS, limited_routes, routes, send};
@@ -240,4 +241,27 @@ async fn the_crowd_of_one_tenant_leaves_connections_to_the_others() {
     assert_eq!(ask_as("payments", "1").await.0, 200);
     open.pop();
     assert_eq!(ask_as("shop", "1").await.0, 200);
+}
+
+#[tokio::test]
+async fn streams_of_notifications_leave_connections_to_probes() {
+    for (connections_max, streams_max) in [(4096, 16), (32, 2), (8, 0)] {
+        let limits = QueryLimits { connections_max, ..QueryLimits::default() };
+        let (routes, _) = limited_routes(Memory::new(), Arc::default(), EngineConfig::default(), limits);
+        let subscribe = async || {
+            let request = Request::get("/api/v1/notifications/live").body(Body::empty());
+            routes.clone().oneshot(request.expect("a sound request")).await.expect("routers do not fail")
+        };
+        // The second round finds the permits that the first has returned.
+        for _ in 0..2 {
+            let mut open = Vec::new();
+            for _ in 0..streams_max {
+                let response = subscribe().await;
+                assert_eq!(response.status().as_u16(), 200);
+                open.push(response);
+            }
+            assert_eq!(subscribe().await.status().as_u16(), 204);
+            drop(open);
+        }
+    }
 }
