@@ -52,7 +52,7 @@ async fn usage_counts_every_way_to_read_and_survives_a_kill() {
     let global = start_global(dir.path(), "global", &[("eu", &address)], "").await;
     until("the other cluster", async || global.api().instant("sum(global)", None).await).await;
 
-    let (all, unread) = ("a reader of all tenants", "unread");
+    let (all, unread) = ("a reader of several tenants", "unread");
     let expected = [
         all,
         "federation of token a",
@@ -79,4 +79,23 @@ async fn usage_counts_every_way_to_read_and_survives_a_kill() {
     let mut expected = expected;
     (expected[0], expected[2]) = ("rule", "querier of another cluster");
     until_readers(&root, expected).await;
+}
+
+#[tokio::test]
+async fn usage_hides_what_a_caller_of_several_tenants_asked() {
+    let dir = tempfile::tempdir().expect("a directory");
+    configure(dir.path(), "", "usage: true", "  - {anonymous: true, tenants: [a, zebra], may: [read]}");
+    let norn = start_standalone(dir.path()).await;
+    let [own, _, root] = TenantClient::all(&norn.address);
+    let written = NAMES.map(|name| series(name, &[], vec![(now_ms(), 1.0)]));
+    until("an acknowledgement", async || own.writer.write(&written).await).await;
+    let both = TenantClient::new(&norn.address, &[("x-dashboard-uid", "secret")]);
+    both.until_values(r#"shown or {customer="secret"}"#, &[1.0]).await;
+
+    let readers = |reader: &'static str| NAMES.map(|name| if name == "shown" { reader } else { "unread" });
+    let report = until_readers(&own, readers("a reader of several tenants")).await;
+    assert!(!report.to_string().contains("secret"), "{report}");
+    assert_eq!(report["selectorsWithoutName"], 1);
+    let report = until_readers(&root, readers("dashboard secret")).await;
+    assert_eq!(report["selectors"][0]["reader"], "dashboard secret");
 }

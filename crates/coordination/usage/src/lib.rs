@@ -14,7 +14,7 @@ pub use log::UsageLog;
 pub use state::{LastRead, NotedRead, UsageNotes, UsageState};
 pub use subject::ReadSubject;
 
-/// Stands for the tenant where the caller reads all of them, or there are none.
+/// Stands for the tenant where the caller has several or all of them, or there are none.
 pub const ALL_TENANTS: &str = "";
 /// The maximum number of entries of the state, and of those that wait in a querier.
 const ENTRIES_MAX: usize = 200_000;

@@ -162,7 +162,7 @@ impl UsageReport {
     }
 
     fn describe_read<'a>(&self, tenant: &'a str, read: &'a LastRead) -> ReadJson<'a> {
-        let reader = if self.is_own(tenant) { read.reader.as_str() } else { "a reader of all tenants" };
+        let reader = if self.is_own(tenant) { read.reader.as_str() } else { "a reader of several tenants" };
         ReadJson { last_read: read.at_ms, reader, tenant }
     }
 

@@ -10,8 +10,6 @@ use usage::ALL_TENANTS;
 use super::Queries;
 use crate::origin::RequestOrigin;
 
-/// The read of a caller with more tenants is noted once, for all tenants.
-const NOTED_TENANTS_MAX: usize = 8;
 /// Grafana's Metrics Drilldown has a matcher of this label in the preview of each metric that somebody scrolls past.
 const IGNORE_USAGE_LABEL: &str = "__ignore_usage__";
 
@@ -27,11 +25,12 @@ impl Queries {
                 return;
             }
             let reader = || reader(&caller, way, origin.as_deref());
-            if (1..=NOTED_TENANTS_MAX).contains(&caller.tenants().len()) {
-                caller.tenants().iter().for_each(|tenant| log.note(now_ms(), tenant, selector, reader));
-            } else {
-                log.note(now_ms(), ALL_TENANTS, selector, reader);
-            }
+            // A tenant sees the readers and selectors that are noted for it, and must not see those of a caller with other tenants.
+            let tenant: &str = match caller.tenants() {
+                [only] => only,
+                _ => ALL_TENANTS,
+            };
+            log.note(now_ms(), tenant, selector, reader);
         })))
     }
 
