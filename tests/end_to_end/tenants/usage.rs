@@ -99,3 +99,28 @@ async fn usage_hides_what_a_caller_of_several_tenants_asked() {
     let report = until_readers(&root, readers("dashboard secret")).await;
     assert_eq!(report["selectors"][0]["reader"], "dashboard secret");
 }
+
+#[tokio::test]
+async fn usage_counts_the_reads_of_shared_series_for_their_owner() {
+    let dir = tempfile::tempdir().expect("a directory");
+    configure(dir.path(), "", "usage: true", "shared: [a]");
+    let norn = start_standalone(dir.path()).await;
+    let [own, other, _] = TenantClient::all(&norn.address);
+    let written = NAMES.map(|name| series(name, &[], vec![(now_ms(), 1.0)]));
+    for client in [&own, &other] {
+        until("an acknowledgement", async || client.writer.write(&written).await).await;
+    }
+    other.until_values(r#"shown{namespace="a"} or {customer="zebra"}"#, &[1.0]).await;
+    own.until_values("listed", &[1.0]).await;
+
+    let expected = NAMES.map(|name| match name {
+        "shown" => "another tenant",
+        "listed" => "query of token a",
+        _ => "unread",
+    });
+    let report = until_readers(&own, expected).await;
+    assert!(!report.to_string().contains("zebra"), "{report}");
+    // This tenant shares nothing, so the reads of others do not count for it.
+    let expected = NAMES.map(|name| if name == "shown" { "query of token zebra" } else { "unread" });
+    until_readers(&other, expected).await;
+}

@@ -27,6 +27,8 @@ pub(crate) struct KnownCaller {
     pub(crate) tenants: Vec<Arc<str>>,
     pub(crate) own: TenantScope,
     pub(crate) readable: TenantScope,
+    /// Whether one of the values in `own` is shared.
+    pub(crate) shares_series: bool,
     /// What a series without the label gets; `None` with several tenants.
     pub(crate) default_value: Option<String>,
     pub(crate) is_admin: bool,
@@ -42,6 +44,7 @@ impl KnownCaller {
             tenants: Vec::new(),
             own: TenantScope::All,
             readable: TenantScope::All,
+            shares_series: false,
             default_value: None,
             is_admin: false,
             is_rule: false,
@@ -125,6 +128,11 @@ impl Caller {
     /// Returns the series that it may read: its own, and the shared ones.
     pub fn readable(&self) -> &TenantScope {
         self.0.as_ref().map_or(&TenantScope::All, |known| &known.readable)
+    }
+
+    /// Returns whether other tenants may read some of its own series; `false` for a caller of all tenants and for a rule.
+    pub fn shares_series(&self) -> bool {
+        self.0.as_ref().is_some_and(|known| known.shares_series)
     }
 
     /// Returns whether it may use the routes that need `admin`.

@@ -236,6 +236,7 @@ impl AccessControl {
         let first = names.first().expect("a caller has a tenant");
         let default_value = values.first().filter(|_| names.len() == 1).cloned();
         let own = scope(values.iter().cloned().collect())?;
+        let shares_series = values.iter().any(|value| tenants.shared.contains(value));
         let readable = if tenants.shared.is_empty() {
             own.clone()
         } else {
@@ -246,6 +247,7 @@ impl AccessControl {
             tenants: names.iter().map(|name| Arc::from(*name)).collect(),
             own,
             readable,
+            shares_series,
             default_value,
             is_admin: false,
             is_rule: false,

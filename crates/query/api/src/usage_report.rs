@@ -11,7 +11,7 @@ use model::{TenantScope, TimestampMs};
 use promql::{QueryOptions, QueryValue, VectorSample};
 use serde::Serialize;
 use storage::Queryable;
-use usage::{DAY_MS, LastRead, LastReads, MetricUse, UsageState};
+use usage::{ALL_TENANTS, DAY_MS, LastRead, LastReads, MetricUse, UsageState};
 
 use crate::ApiError;
 use crate::as_json;
@@ -89,7 +89,9 @@ pub(crate) async fn report(api: Arc<QueryApi>, params: Params) -> Result<ApiResp
         TimestampMs(now_ms.saturating_sub(within_ns / 1_000_000).0.div_euclid(DAY_MS) * DAY_MS)
     });
     let caller = params.caller;
-    let state = source.state(caller.tenants()).await?;
+    // Every tenant may read shared series, so the reads of all of them count for their owner.
+    let readers: &[Arc<str>] = if caller.shares_series() { &[] } else { caller.tenants() };
+    let state = source.state(readers).await?;
     let count = |data| count_series(&api, &caller, data);
     let (mut metrics, series) = api.queries.read_own(&caller, Completeness::Exact, count).await?;
     metrics.sort_by(|a, b| (Reverse(a.series), &a.name).cmp(&(Reverse(b.series), &b.name)));
@@ -162,8 +164,11 @@ impl UsageReport {
     }
 
     fn describe_read<'a>(&self, tenant: &'a str, read: &'a LastRead) -> ReadJson<'a> {
-        let reader = if self.is_own(tenant) { read.reader.as_str() } else { "a reader of several tenants" };
-        ReadJson { last_read: read.at_ms, reader, tenant }
+        if self.is_own(tenant) {
+            return ReadJson { last_read: read.at_ms, reader: &read.reader, tenant };
+        }
+        let reader = if tenant == ALL_TENANTS { "a reader of several tenants" } else { "another tenant" };
+        ReadJson { last_read: read.at_ms, reader, tenant: "" }
     }
 
     /// Returns whether the caller may see who read, and with which selector.
