@@ -9,6 +9,9 @@ use crate::ApiError;
 use crate::params::NANOS_PER_MS;
 use crate::params::{Params, parse_bool, parse_duration_ns};
 
+/// A longer `max_age` counts as this. It would round the time down so far that a query misses the series of the present.
+const AGE_MAX: Duration = Duration::from_secs(60);
+
 /// Reads the per-request options of a query.
 pub(crate) fn options(params: &Params, engine: &Engine) -> Result<QueryOptions, ApiError> {
     let lookback = params.get("lookback_delta");
@@ -116,7 +119,7 @@ fn uses_cache(params: &Params) -> bool {
 pub(super) fn age_max(params: &Params) -> Result<Duration, ApiError> {
     let nanos = u64::try_from(params.duration_ns("max_age")?.unwrap_or(0));
     nanos
-        .map(Duration::from_nanos)
+        .map(|nanos| Duration::from_nanos(nanos).min(AGE_MAX))
         .map_err(|_| ApiError::parameter("max_age", "max_age must not be negative"))
 }
 

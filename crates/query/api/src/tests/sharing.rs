@@ -152,6 +152,17 @@ async fn with_max_age_the_present_is_rounded_down_and_its_answer_serves_that_lon
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_max_age_above_a_minute_counts_as_a_minute() {
+    let querier = SlowQuerier::new();
+    for (max_age, selects) in [("61s", 1), ("1h", 2), ("1d", 3)] {
+        let sample = querier.ask(&format!("query?query=count(up)&max_age={max_age}")).await.unwrap();
+        assert_eq!(sample[0], 960, "{max_age}");
+        assert_eq!(querier.selects(), selects, "{max_age}");
+        sleep(Duration::from_secs(61)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn queries_with_one_time_get_one_timestamp_whatever_each_querier_has_cached() {
     let queriers = [SlowQuerier::new(), SlowQuerier::new()];
     queriers[0].ask(&format!("{INSTANT}&time=998")).await.unwrap();
