@@ -145,6 +145,25 @@ async fn equal_pods_and_their_queues_count_once_through_a_cut_and_a_restart() {
 }
 
 #[tokio::test]
+async fn a_histogram_is_a_retry_as_a_whole_or_not_at_all() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
+    let api = norn.api();
+    crate::backfill::await_level(&api).await;
+    let end_ms = now_ms() - 10_000;
+    for sum in [1, 2, 3, 2, 1] {
+        let mut request = orders(1, (end_ms - 1000, end_ms), 1);
+        let metrics = &mut request["resourceMetrics"][0]["scopeMetrics"][0]["metrics"];
+        metrics[1]["histogram"]["dataPoints"][0]["sum"] = json!(sum);
+        export(&api, &request).await;
+    }
+    for (query, expected) in [("size_count", "3"), ("min(size_bucket)", "3"), ("size_sum", "6")] {
+        let data = api.data("/api/v1/query", &[("query", query)]).await.expect("an answer");
+        assert_eq!(data["result"][0]["value"][1], expected, "{query}");
+    }
+}
+
+#[tokio::test]
 async fn deltas_add_up_through_cuts_a_split_and_a_restart() {
     const PODS: usize = 10;
     let dir = tempfile::tempdir().expect("a directory");

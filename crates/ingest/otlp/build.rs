@@ -1,7 +1,7 @@
 //! Compiles the .proto file, with what serde needs to read the same messages as JSON.
 
 /// Fields that JSON does not store as plain values: the end of each path, and its reader function in `src/json.rs`.
-const READERS: [(&str, &str); 24] = [
+const READERS: [(&str, &str); 26] = [
     ("value.int_value", "number"),
     ("value.double_value", "float"),
     ("value.bytes_value", "base64"),
@@ -19,6 +19,8 @@ const READERS: [(&str, &str); 24] = [
     ("SummaryDataPoint.sum", "float"),
     ("HistogramDataPoint.sum", "optional_float"),
     ("ExponentialHistogramDataPoint.sum", "optional_float"),
+    ("min", "optional_float"),
+    ("max", "optional_float"),
     ("scale", "number"),
     ("offset", "number"),
     ("flags", "number"),

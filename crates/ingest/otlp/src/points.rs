@@ -86,8 +86,10 @@ impl PointTimes {
 pub(crate) trait DataPoint {
     fn when(&self) -> PointTimes;
     fn attributes(&self) -> &[wire::KeyValue];
-    /// Adds its attributes and exact times to the origin of its metric.
+    /// Adds its attributes, exact times and content to the origin of its metric.
     fn origin(&self, metric: OriginHash) -> OriginHash;
+    /// Adds its exemplars to an origin, and its value unless that is one number, which the shard compares itself.
+    fn hash_content(&self, origin: OriginHash) -> OriginHash;
     /// Adds its samples; `labels` have no name yet.
     ///
     /// # Errors
@@ -116,10 +118,11 @@ macro_rules! common {
         }
 
         fn origin(&self, metric: OriginHash) -> OriginHash {
-            metric
+            let origin = metric
                 .with_attributes(&self.attributes)
                 .with_number(self.start_time_unix_nano)
-                .with_number(self.time_unix_nano)
+                .with_number(self.time_unix_nano);
+            self.hash_content(origin)
         }
     };
 }
@@ -134,6 +137,10 @@ fn add_float(series: &mut SeriesWrite, when: PointTimes, value: f64) {
 
 impl DataPoint for NumberDataPoint {
     common!();
+
+    fn hash_content(&self, origin: OriginHash) -> OriginHash {
+        origin.with_exemplars(&self.exemplars)
+    }
 
     fn add(
         &self,
@@ -159,6 +166,10 @@ impl DataPoint for NumberDataPoint {
 
 impl DataPoint for HistogramDataPoint {
     common!();
+
+    fn hash_content(&self, origin: OriginHash) -> OriginHash {
+        origin.with_explicit_histogram(self).with_exemplars(&self.exemplars)
+    }
 
     fn add(
         &self,
@@ -209,6 +220,10 @@ impl DataPoint for HistogramDataPoint {
 impl DataPoint for ExponentialHistogramDataPoint {
     common!();
 
+    fn hash_content(&self, origin: OriginHash) -> OriginHash {
+        origin.with_exponential_histogram(self).with_exemplars(&self.exemplars)
+    }
+
     fn add(
         &self,
         family: &str,
@@ -229,6 +244,11 @@ impl DataPoint for ExponentialHistogramDataPoint {
 
 impl DataPoint for SummaryDataPoint {
     common!();
+
+    fn hash_content(&self, origin: OriginHash) -> OriginHash {
+        // A summary is never a delta.
+        origin
+    }
 
     fn add(
         &self,

@@ -310,6 +310,57 @@ fn the_origin_of_a_delta_has_all_that_its_sender_gave() {
     }
 }
 
+/// Returns the origin of a delta with some fields of JSON, which all its series must share.
+fn find_origin(kind: &str, fields: &str) -> u64 {
+    let (series, _, reason) =
+        from_json(&format!(r#""{kind}":{{"aggregationTemporality":1,"dataPoints":[{{{fields}}}]}}"#));
+    assert_eq!(reason, "", "{fields}");
+    assert!(series.iter().all(|one| one.origins == series[0].origins), "{fields}");
+    series[0].origins[0].1
+}
+
+#[test]
+fn deltas_that_differ_in_any_part_of_their_content_have_different_origins() {
+    let exemplars = r#""exemplars":[{"timeUnixNano":7,"traceId":"0a","spanId":"0b"}]"#;
+    let exemplar_changes = [(":7", ":8"), ("0a", "0c"), ("0b", "0c")];
+    let check = |kind: &str, value: &str, expected: u64, changes: &[(&str, &str)]| {
+        let fields = format!("{value},{exemplars}");
+        assert_eq!(
+            find_origin(kind, &fields),
+            expected,
+            "a retry after an upgrade must have the same origin"
+        );
+        for &(old, new) in changes.iter().chain(&exemplar_changes) {
+            assert_ne!(find_origin(kind, &fields.replace(old, new)), expected, "{kind}: {old} to {new}");
+        }
+    };
+    check("sum", r#""asInt":1"#, 0x7c26_9b36_a5e6_68b9, &[]);
+
+    let totals = r#""count":2,"sum":4,"min":1,"max":3"#;
+    let total_changes = [(r#"sum":4"#, r#"sum":5"#), (r#"min":1"#, r#"min":2"#), (r#"max":3"#, r#"max":2"#)];
+    let explicit = format!(r#"{totals},"explicitBounds":[5],"bucketCounts":[2,0]"#);
+    let changes = [(":2", ":3"), ("[5]", "[6]"), ("[2,0]", "[1,1]")];
+    check("histogram", &explicit, 0xbf70_9a4d_4582_2181, &[total_changes, changes].concat());
+
+    let positive = r#""positive":{"offset":3,"bucketCounts":[1,0]}"#;
+    let negative = r#""negative":{"offset":-4,"bucketCounts":[0,1]}"#;
+    let exponential = format!(r#"{totals},"scale":1,"zeroThreshold":0.5,{positive},{negative}"#);
+    let changes = [
+        (r#"scale":1"#, r#"scale":2"#),
+        ("0.5", "0.25"),
+        ("-4", "-5"),
+        ("[1,0]", "[0,1]"),
+        ("[0,1]", "[1,0]"),
+        ("[1,0]}", r#"[0,0]},"zeroCount":1"#),
+    ];
+    check(
+        "exponentialHistogram",
+        &exponential,
+        0x8e21_c53e_599d_825a,
+        &[&total_changes[..], &changes[..]].concat(),
+    );
+}
+
 proptest! {
     #[test]
     fn no_bytes_are_too_strange(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
