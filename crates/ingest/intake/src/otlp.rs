@@ -126,7 +126,8 @@ impl OtlpReceiver {
         let partial_success = match &outcome.verdict {
             PushVerdict::Stored | PushVerdict::PassedOver(_) => None,
             PushVerdict::Refused(reason) => Some(ExportMetricsPartialSuccess {
-                rejected_data_points: outcome.lost() as i64,
+                // Shards count samples, among them each bucket and those of `target_info`.
+                rejected_data_points: outcome.lost().min(translated.points) as i64,
                 error_message: reason.clone(),
             }),
             PushVerdict::Later(_) | PushVerdict::Failed(_) => return Err(outcome),

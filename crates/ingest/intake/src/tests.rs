@@ -379,6 +379,17 @@ async fn metrics_of_opentelemetry_come_as_json_too() {
 }
 
 #[tokio::test]
+async fn no_more_points_are_rejected_than_were_sent() {
+    let body = r#"{"resourceMetrics":[{"scopeMetrics":[{"metrics":[{"name":"wait",
+        "histogram":{"aggregationTemporality":2,"dataPoints":[{"sum":0}]}}]}]}]}"#;
+    let outcome = AppendOutcome { too_old: 3, ..AppendOutcome::default() };
+    let router = routes(&Arc::new(Kept { outcome, ..Kept::default() }), &Arc::default());
+    let headers = [("content-type", "application/json")];
+    let (status, _, text) = ask(router, "POST", "/v1/metrics", &headers, body.into()).await;
+    assert!(status == 200 && text.contains(r#""rejectedDataPoints":"1""#), "{status} {text}");
+}
+
+#[tokio::test]
 async fn the_paths_of_other_systems_are_served_and_otlp_may_be_deflated() {
     let kept = Arc::<Kept>::default();
     let router = routes(&kept, &Arc::default());

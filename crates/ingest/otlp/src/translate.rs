@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use config::OtlpConfig;
 use model::{FloatHistogram, LabelSet, MetricMetadata, MetricType, TimestampMs};
-use storage::{GrowingReservation, RequestMemory, RequestMemoryError, SeriesWrite, WriteRequest};
+use storage::{
+    GrowingReservation, RequestMemory, RequestMemoryError, SeriesLabels, SeriesWrite, WriteRequest,
+};
 
 use crate::error::PointError;
 use crate::labels::{PointLabels, ScopeLabels, identity_labels};
@@ -47,8 +49,11 @@ const ORIGIN_BYTES: usize = 16;
 /// A translated request.
 #[derive(Debug, Default, PartialEq)]
 pub struct TranslatedRequest {
-    /// The data that can be stored.
+    /// The data that can be stored. The series of `target_info` come last, since a shard names only the first sample that it
+    /// refuses, and the sender needs to know which of its own metrics is lost.
     pub request: WriteRequest,
+    /// How many points the sender gave, with those that are left out.
+    pub points: u64,
     /// How many points are left out.
     pub rejected: u64,
     /// Why the first of them was left out, with its metric, job and instance.
@@ -70,6 +75,9 @@ pub fn translate(
     }
     out.reserved?;
     let mut translation = out.translation;
+    let scopes = request.resource_metrics.iter().flat_map(|resource| &resource.scope_metrics);
+    translation.points = scopes.flat_map(|scope| &scope.metrics).map(points).sum::<usize>() as u64;
+    move_target_info_last(&mut translation.request.series);
     for series in &mut translation.request.series {
         in_time_order(&mut series.samples, |(time_ms, _)| *time_ms);
         in_time_order(&mut series.histograms, |(time_ms, _)| *time_ms);
@@ -78,6 +86,15 @@ pub fn translate(
         in_time_order(&mut series.exemplars, |exemplar| exemplar.time_ms);
     }
     Ok(translation)
+}
+
+fn move_target_info_last(series: &mut Vec<SeriesWrite>) {
+    let is_target_info = |one: &mut SeriesWrite| match &one.labels {
+        SeriesLabels::Set(labels) => labels.metric_name() == "target_info",
+        SeriesLabels::Sent(_) => false,
+    };
+    let mut infos: Vec<SeriesWrite> = series.extract_if(.., is_target_info).collect();
+    series.append(&mut infos);
 }
 
 fn in_time_order<T>(points: &mut [T], time_ms: impl Fn(&T) -> TimestampMs) {

@@ -8,6 +8,8 @@ use crate::handle::HandleSample;
 /// How much of a series' labels a message shows: they may have been refused for their size.
 const SERIES_TEXT_BYTES_MAX: usize = 4096;
 const OUT_OF_ORDER_TEXT: &str = "out of order sample";
+/// How an example from [`summarize`] names the series that describes an OpenTelemetry sender.
+const TARGET_INFO_TEXT: &str = ": series target_info{";
 
 /// Returns why a sample was refused, in Prometheus's words if it has some (`storage/interface.go`).
 fn refusal_text(kind: RefusalKind, sample: &HandleSample, existing: Option<ExistingSample>) -> String {
@@ -90,12 +92,42 @@ pub(crate) fn summarize(
     summary
 }
 
+/// Adds the outcome of another batch. An example of `target_info` gives way to a later one, since it does not tell a sender which
+/// of its metrics is lost.
+pub(crate) fn merge_outcome(total: &mut AppendOutcome, other: AppendOutcome) {
+    total
+        .examples
+        .retain(|(reason, text)| !text.contains(TARGET_INFO_TEXT) || other.example(*reason).is_none());
+    total.merge(other);
+}
+
 #[cfg(test)]
 mod tests {
     use model::{LabelSet, TimestampMs};
 
     use super::*;
     use crate::SeriesHandle;
+
+    #[test]
+    fn target_info_is_named_only_if_no_other_series_was_refused() {
+        for (names, expected) in [
+            (["target_info", "a", "b"], "a"),
+            (["a", "target_info", "b"], "a"),
+            (["target_info"; 3], "target_info"),
+        ] {
+            let mut total = AppendOutcome::default();
+            for name in names {
+                let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", name), ("job", "j")]));
+                let sample = HandleSample::float(series, TimestampMs(5), 1.0);
+                let mut outcome = BatchOutcome::default();
+                outcome.refuse(0, RefusalKind::TooOld);
+                merge_outcome(&mut total, summarize(&outcome, &[&sample], Vec::new()));
+            }
+            merge_outcome(&mut total, AppendOutcome::default());
+            let example = format!("too old sample: series {expected}{{job=\"j\"}}, timestamp 5");
+            assert_eq!((total.too_old, total.first_refusal()), (3, Some(example.as_str())));
+        }
+    }
 
     #[test]
     fn each_reason_names_a_series_of_its_own() {

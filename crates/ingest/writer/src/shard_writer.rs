@@ -39,7 +39,7 @@ use crate::handle::{HandleExemplar, HandleSample, SeriesHandle};
 use crate::moved::moved_series;
 use crate::parts::{AppendData, ShardPart, divide};
 use crate::push::PushedSeriesLocations;
-use crate::refusals::summarize;
+use crate::refusals::{merge_outcome, summarize};
 use crate::start_zeros::StartZeros;
 
 /// How often the samples for one shard are encoded. The second batch has labels in place of references that the shard had
@@ -210,7 +210,7 @@ impl ShardWriter {
             remainder = AppendData::default();
             for (part, result) in results {
                 match result? {
-                    ShardAppend::Appended(outcome) => total.merge(outcome),
+                    ShardAppend::Appended(outcome) => merge_outcome(&mut total, outcome),
                     // This process has the new shard map by now, so the next pass finds the right shards.
                     ShardAppend::Misplaced => remainder.extend(part.data),
                 }
@@ -280,7 +280,7 @@ impl ShardWriter {
                 .iter()
                 .filter_map(|position| samples.get(*position as usize).copied())
                 .collect();
-            total.merge(summarize(&outcome, &samples, refusals));
+            merge_outcome(&mut total, summarize(&outcome, &samples, refusals));
             if unknown_samples.is_empty() {
                 // After a refusal, joined pushes are sent again alone, and are counted then.
                 if origin != SampleOrigin::JoinedPushes || total.refused() == 0 {

@@ -174,6 +174,22 @@ fn resources_with_the_same_labels_share_their_target_info() {
 }
 
 #[test]
+fn target_info_comes_last_and_is_no_point_of_the_sender() {
+    let resource = |host: &str, metric| {
+        let attributes = vec![attribute("service.name", "shop"), attribute("host.name", host)];
+        request(attributes, vec![metric]).resource_metrics.remove(0)
+    };
+    let resource_metrics =
+        vec![resource("a", gauge("x", &[(7, ""), (8, "")])), resource("b", classic_histogram(&[], &[]))];
+    let translation = translate(&ExportMetricsServiceRequest { resource_metrics }, &OtlpConfig::default());
+    let series = translation.request.series.iter();
+    let names: Vec<String> =
+        series.map(|one| one.labels.decode().unwrap().metric_name().to_owned()).collect();
+    assert_eq!(names, ["x", "h_count", "h_bucket", "target_info", "target_info"]);
+    assert_eq!(translation.points, 3);
+}
+
+#[test]
 fn a_stale_point_in_every_request_adds_no_old_target_info() {
     let times = |now_ms| {
         let attributes = vec![attribute("service.name", "shop"), attribute("host.name", "h")];
