@@ -10,6 +10,9 @@ use crate::function::{FunctionKind as K, FunctionSpec};
 
 const UNEVEN: &str =
     "this total of deltas has unevenly spaced samples, so its rate can be far off; use an anchored range";
+/// An anchored range must see the total before a delta. A head stores that at most one and a half intervals before the delta's end,
+/// and never more than 15 minutes (`crates/data/head/src/deltas.rs`).
+const LONG_INTERVALS: &str = "if a delta covers more than 3 minutes, also set lookback_delta=15m";
 const LATE: &str =
     "some deltas of this total arrived late and are counted at a later time, which shows as a spike";
 
@@ -26,7 +29,7 @@ pub(crate) fn list_infos(
 
 /// Adds the query with anchored ranges to the info that advises them. Only the process that answers has the whole query.
 pub(crate) fn add_exact_query(annotations: &mut QueryAnnotations, expr: &Expr) {
-    annotations.reword_info(UNEVEN, || format!("{UNEVEN}: `{}`", anchor_rates(expr)));
+    annotations.reword_info(UNEVEN, || format!("{UNEVEN}: `{}`; {LONG_INTERVALS}", anchor_rates(expr)));
 }
 
 fn is_rate(kind: K) -> bool {

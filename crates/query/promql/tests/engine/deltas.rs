@@ -6,6 +6,7 @@ use promql::{Engine, EngineConfig, ParserOptions, QueryOptions, QueryResult};
 
 const MINUTE_MS: i64 = 60_000;
 const UNEVEN: &str = "PromQL info: this total of deltas has unevenly spaced samples, so its rate can be far off; use an anchored range";
+const LONG_INTERVALS: &str = "if a delta covers more than 3 minutes, also set lookback_delta=15m";
 const LATE: &str = "PromQL info: some deltas of this total arrived late and are counted at a later time, which shows as a spike";
 
 /// Asks about an hour of a counter, whose sample of minute 23 may have a mark.
@@ -27,7 +28,7 @@ async fn a_mark_gives_an_info_with_the_exact_query_and_changes_no_value() {
     let ratio = "sum(rate(m_total{a=\"b\"}[50m] offset 1m)) / sum(increase(m_total[50m] smoothed))";
     let exact_ratio =
         "sum(rate(m_total{a=\"b\"}[50m] anchored offset 1m)) / sum(increase(m_total[50m] smoothed))";
-    let advise = |query: &str| format!("{UNEVEN}: `{query}`");
+    let advise = |query: &str| format!("{UNEVEN}: `{query}`; {LONG_INTERVALS}");
     let cases = [
         (DeltaMark::Uneven, ratio, vec![advise(exact_ratio)]),
         (DeltaMark::Uneven, exact_ratio, vec![]),
