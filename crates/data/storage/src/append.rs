@@ -33,7 +33,7 @@ pub struct SeriesWrite {
     pub is_delta: bool,
     /// Whether the floats are known not to count up from their starts, so that no zero may be added there.
     pub is_gauge: bool,
-    /// For each delta, `(ms, hash of all that its sender gave except the amount)` in time order. A retry has the same hash.
+    /// For each delta, `(ms, hash of all that its sender gave except a sum's amount)` in time order. A retry has the same hash.
     pub origins: Vec<(TimestampMs, u64)>,
     /// The exemplars, in time order. The outcome does not count them: they are a debugging aid, and no sample depends
     /// on them.
