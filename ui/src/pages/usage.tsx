@@ -97,7 +97,7 @@ function Report({ of }: { of: Counted }) {
               columns={[{ title: 'Selector', cell: (one) => <span className="mono">{one.selector}</span> }, ...READ_COLUMNS]}
             />
           ) : (
-            <Empty title="They are those of readers of all tenants" />
+            <Empty title="They are those of other callers" />
           )}
         </Card>
       )}
