@@ -28,6 +28,8 @@ pub(crate) struct LeaseTable {
 /// The last heartbeat of one member.
 struct LastSign {
     epoch: Epoch,
+    /// When this leader first knew of the membership.
+    since: Instant,
     at: Instant,
     reads: OldestRead,
     /// Unknown to a leader that only knows that the member lives.
@@ -73,6 +75,7 @@ impl LeaseTable {
         if known.is_some_and(|known| known.is_over) {
             return false;
         }
+        let since = known.map_or(now, |known| known.since);
         let has_key = known.is_some_and(|known| known.has_key);
         let room = if software.level < ClusterLevel::ROOM_REPORTS {
             Some(IngesterRoom::UNLIMITED)
@@ -85,6 +88,7 @@ impl LeaseTable {
             node,
             LastSign {
                 epoch,
+                since,
                 at: now,
                 reads,
                 software,
@@ -152,6 +156,13 @@ impl LeaseTable {
     pub(crate) fn has_heartbeat(&self, member: &ClusterMember) -> bool {
         let heard = self.heard.lock();
         heard.get(&member.node).is_some_and(|sign| sign.epoch == member.epoch && sign.settings.is_some())
+    }
+
+    /// Returns for how long this leader has known of a member's present membership.
+    pub(crate) fn membership_age(&self, member: &ClusterMember, now: Instant) -> Duration {
+        let heard = self.heard.lock();
+        let sign = heard.get(&member.node).filter(|sign| sign.epoch == member.epoch);
+        sign.map_or(Duration::ZERO, |sign| now.duration_since(sign.since))
     }
 
     /// Returns the settings that a member has reported to this leader in its present membership.
@@ -250,6 +261,7 @@ impl LeaseTable {
         let silent = |node: NodeId, epoch: Epoch, heard: &mut HashMap<NodeId, LastSign>| {
             let fresh = || LastSign {
                 epoch,
+                since: now,
                 at: now,
                 reads: OldestRead::Unknown,
                 software: None,

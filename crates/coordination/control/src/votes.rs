@@ -19,6 +19,10 @@ use crate::leases::LeaseTable;
 /// if there are only two, the other one must not form a majority alone.
 const LEASES_UNTIL_LEFT: u32 = 3;
 
+/// A compactor votes once it has run for this many leases. Until then the one that it replaces may still have a vote, and
+/// others may be starting with it. The two waits are equal, so that both pass together when a compactor is replaced.
+const LEASES_UNTIL_VOTE: u32 = LEASES_UNTIL_LEFT;
+
 /// The names of members by the digest of their value.
 type MembersByDigest<'a> = BTreeMap<u64, Vec<&'a str>>;
 
@@ -61,13 +65,32 @@ impl LeaseTable {
 
     fn find_majorities(&self, state: &ControlState, role: MemberRole, now: Instant) -> BTreeMap<String, u64> {
         let voters = self.list_voters(state, role, now);
+        let may_vote = |member: &&ClusterMember| {
+            role == MemberRole::Ingester || self.membership_age(member, now) >= self.lease * LEASES_UNTIL_VOTE
+        };
+        let mut majorities = BTreeMap::new();
+        for (name, values) in self.collect_votes(voters.iter().copied().filter(may_vote)) {
+            let value = find_majority(values, voters.len());
+            majorities.extend(value.map(|value| (name, value)));
+        }
+        // If all members that the cluster remembers have the same value, as a single one does, no wait can change the result.
+        let members = list_members(state, role);
+        for (name, values) in self.collect_votes(members.iter().copied()) {
+            majorities.extend(find_unanimous(&values, members.len()).map(|value| (name, value)));
+        }
+        majorities
+    }
+
+    /// Returns the digests that the live ones of these members have reported, by the name of the setting.
+    fn collect_votes<'a>(
+        &self,
+        members: impl Iterator<Item = &'a ClusterMember>,
+    ) -> BTreeMap<String, Vec<u64>> {
         let mut votes: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-        for setting in voters.iter().filter(|member| member.live).flat_map(|member| self.settings(member)) {
+        for setting in members.filter(|member| member.live).flat_map(|member| self.settings(member)) {
             votes.entry(setting.name).or_default().push(setting.digest);
         }
-        let majorities =
-            votes.into_iter().filter_map(|(name, values)| Some((name, find_majority(values, voters.len())?)));
-        majorities.collect()
+        votes
     }
 
     /// Returns the members of a role that count: all ingesters, dead ones too, and those of other roles that have not left.
@@ -82,11 +105,7 @@ impl LeaseTable {
             role != MemberRole::Ingester
                 && away.get(&member.node).is_some_and(|away| *away >= self.lease * LEASES_UNTIL_LEFT)
         };
-        state
-            .members
-            .values()
-            .filter(|member| member.role == role && !member.is_command() && !has_left(member))
-            .collect()
+        list_members(state, role).into_iter().filter(|member| !has_left(member)).collect()
     }
 
     /// Names the members of a role whose settings differ, in one sentence for each setting.
@@ -147,6 +166,17 @@ impl ControlPlane {
         }
         sentences
     }
+}
+
+/// Returns the members of a role that the cluster remembers.
+fn list_members(state: &ControlState, role: MemberRole) -> Vec<&ClusterMember> {
+    state.members.values().filter(|member| member.role == role && !member.is_command()).collect()
+}
+
+/// Returns the value that all of the members have loaded.
+fn find_unanimous(values: &[u64], members: usize) -> Option<u64> {
+    let first = *values.first()?;
+    (values.len() == members && values.iter().all(|value| *value == first)).then_some(first)
 }
 
 /// Names the members outside the largest group first.

@@ -73,6 +73,12 @@ impl VotingCluster {
         member.settings.note_agreed(Some(self.table.find_agreed(&self.state, member.role, self.now)));
     }
 
+    /// Returns whether a compactor's next heartbeat lets it put its retention in force.
+    fn may_set_retention(&self, member: &RunningMember) -> bool {
+        self.heartbeat(member);
+        member.settings.is_agreed(SharedSettings::RETENTION)
+    }
+
     /// Asks for an ingester's limits and labels.
     fn ask(&mut self, member: &RunningMember) {
         if self.table.has_majority(&self.state, &limits(member.value)) {
@@ -167,21 +173,51 @@ fn a_compactor_counts_while_it_may_be_restarting_and_not_once_it_has_left() {
     let mut cluster = VotingCluster::new();
     let old = cluster.start(MemberRole::Compactor, "old", 1);
     let new = cluster.start(MemberRole::Compactor, "new", 2);
-    let is_agreed = |cluster: &VotingCluster| {
-        cluster.heartbeat(&new);
-        new.settings.is_agreed(SharedSettings::RETENTION)
-    };
     cluster.heartbeat(&old);
-    assert!(!is_agreed(&cluster));
+    assert!(!cluster.may_set_retention(&new));
     assert_eq!(
         cluster.table.describe_role(&cluster.state, MemberRole::Compactor, cluster.now),
         ["the retention stays as it is until more than half of the 2 compactors have loaded the same value \
           (one value at new; one value at old): give them the same files and flags"]
     );
     cluster.stop(&old);
-    assert!(!is_agreed(&cluster));
+    assert!(!cluster.may_set_retention(&new));
     cluster.now += LEASE * LEASES_UNTIL_LEFT;
-    assert!(is_agreed(&cluster));
+    assert!(cluster.may_set_retention(&new));
+}
+
+#[test]
+fn a_killed_compactor_and_its_successor_never_vote_together() {
+    let mut cluster = VotingCluster::new();
+    let long = cluster.start(MemberRole::Compactor, "long", 1);
+    assert!(cluster.may_set_retention(&long), "the only compactor waits for nobody");
+    let killed = cluster.start(MemberRole::Compactor, "killed", 2);
+    cluster.heartbeat(&killed);
+    cluster.now += LEASE * 100;
+    let successor = cluster.start(MemberRole::Compactor, "successor", 2);
+    for leases in 0..10 {
+        assert!(!cluster.may_set_retention(&successor), "after {leases} leases");
+        if leases == 1 {
+            cluster.stop(&killed);
+        }
+        cluster.now += LEASE;
+    }
+}
+
+#[test]
+fn the_first_compactor_that_returns_waits_for_the_others() {
+    let mut cluster = VotingCluster::new();
+    for name in ["long", "short"] {
+        let member = cluster.start(MemberRole::Compactor, name, 1);
+        cluster.stop(&member);
+    }
+    // The leader notes that they are gone.
+    cluster.table.away(&cluster.state, cluster.now);
+    cluster.now += LEASE * 100;
+    let short = cluster.start(MemberRole::Compactor, "short", 2);
+    assert!(!cluster.may_set_retention(&short));
+    cluster.now += LEASE * LEASES_UNTIL_VOTE;
+    assert!(cluster.may_set_retention(&short));
 }
 
 #[test]
