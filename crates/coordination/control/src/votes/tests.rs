@@ -221,6 +221,28 @@ fn the_first_compactor_that_returns_waits_for_the_others() {
 }
 
 #[test]
+fn below_level_9_the_retention_needs_all_compactors_also_one_that_restarts() {
+    let mut cluster = VotingCluster::new();
+    cluster.state.level = ClusterLevel(8);
+    let [long, short, other] = [("long", 1), ("a", 2), ("b", 2)]
+        .map(|(name, value)| cluster.start(MemberRole::Compactor, name, value));
+    for member in [&long, &short, &other] {
+        cluster.heartbeat(member);
+    }
+    cluster.now += LEASE * 100;
+    assert!(!cluster.may_set_retention(&short));
+    assert_eq!(
+        cluster.table.describe_role(&cluster.state, MemberRole::Compactor, cluster.now),
+        ["the retention of long differs from that of a, b, and from level 9 on the majority's value holds: \
+          give them the same files and flags"]
+    );
+    cluster.stop(&long);
+    assert!(!cluster.may_set_retention(&short));
+    cluster.state.level = ClusterLevel::SETTINGS_BY_MAJORITY;
+    assert!(cluster.may_set_retention(&short));
+}
+
+#[test]
 fn ingesters_that_are_down_are_named_only_while_they_hold_up_a_change() {
     for (value, sentences) in [(0, 0), (7, 1)] {
         let mut cluster = VotingCluster::new();
