@@ -284,6 +284,32 @@ async fn a_receiver_without_counts_gets_each_sample_once_even_where_one_with_cou
 }
 
 #[tokio::test]
+async fn a_refused_sample_stops_no_receiver_that_accepts_any_form_of_probe() {
+    let refusals: [fn(&WriteRequest) -> bool; 2] =
+        [|request| !request.metadata.is_empty(), |request| request.timeseries.is_empty()];
+    for refuses in refusals {
+        let dir = tempfile::tempdir().expect("a directory");
+        let answer = move |body: Bytes| async move {
+            let request = decode(&body).expect("remote write 1.0");
+            let has_invalid = request.timeseries.iter().any(|series| series.labels[0].value == "invalid");
+            if has_invalid || refuses(&request) { StatusCode::BAD_REQUEST } else { StatusCode::NO_CONTENT }
+        };
+        let address = serve(Router::new().fallback(answer)).await;
+        let config = configure(dir.path(), "east", &[receiver("picky", &address, "0s")]);
+        let norn = NornProcess::standalone(dir.path(), free_ports(1), &[&config]).await;
+        let remote = RemoteWriter::new(&norn.address);
+        let now_ms = exact_now_ms();
+        let invalid = [series("invalid", &[], vec![(now_ms, 1.0)])];
+        until("an acknowledgement", async || remote.write(&invalid).await).await;
+        wait_for_status(&norn.api(), "/0/skipped/1", Some(json!(now_ms))).await;
+        let mut doctor = norn_command();
+        doctor.args(["doctor", &config]);
+        let findings = run_command(doctor).await.expect("receivers cause only warnings");
+        assert!(findings.contains("ok    receivers: picky"), "{findings}");
+    }
+}
+
+#[tokio::test]
 async fn one_broken_backend_of_three_skips_nothing() {
     let dir = tempfile::tempdir().expect("a directory");
     let [requests, stored] = [(); 2].map(|()| Arc::new(AtomicUsize::new(0)));
@@ -292,7 +318,9 @@ async fn one_broken_backend_of_three_skips_nothing() {
         if requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(3) {
             return StatusCode::BAD_REQUEST;
         }
-        shared.fetch_add(decode(&body).expect("remote write 1.0").timeseries.len(), Ordering::Relaxed);
+        let request = decode(&body).expect("remote write 1.0");
+        shared
+            .fetch_add(request.timeseries.iter().map(|series| series.samples.len()).sum(), Ordering::Relaxed);
         StatusCode::NO_CONTENT
     };
     let mut entry = receiver("pool", &serve(Router::new().fallback(balance)).await, "0s");

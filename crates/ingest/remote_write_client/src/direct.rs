@@ -16,6 +16,7 @@ use selection::ExternalLabels;
 use tokio::time::Instant;
 use tracing::warn;
 
+use crate::encode::ProbeForm;
 use crate::send::RemoteSender;
 use crate::verdict::{RetryPolicy, SendResult, judge};
 use crate::{RemoteItem, RemoteValue, RemoteWriteError, encode, endpoint};
@@ -47,6 +48,8 @@ pub struct DirectClient {
 /// The answers to a receiver's probes. Requests that are refused at the same time share them.
 #[derive(Default)]
 struct ProbeHistory {
+    /// It changes only when the receiver has accepted another one instead.
+    form: ProbeForm,
     accepted: u64,
     last_refused: Option<Instant>,
 }
@@ -116,10 +119,20 @@ impl DirectClient {
 
     /// Sends a request without samples, which shows whether the way to the receiver is open.
     pub async fn probe(&self) -> DeliveryOutcome {
-        let message = self.message();
-        let encoder: RequestEncoder<'_> = &|message, _| encode::probe(message);
-        let outcome = self.deliver(&[], encoder).await;
-        if self.message() == message { outcome } else { self.deliver(&[], encoder).await }
+        let encoder: RequestEncoder<'_> = &|message, _| encode::probe(message, self.probe_form());
+        // One failure may change the protocol version, and the next one the form.
+        for _ in 0..2 {
+            let before = (self.message(), self.probe_form());
+            let outcome = self.deliver(&[], encoder).await;
+            if (self.message(), self.probe_form()) == before {
+                return outcome;
+            }
+        }
+        self.deliver(&[], encoder).await
+    }
+
+    fn probe_form(&self) -> ProbeForm {
+        self.probes.lock().form
     }
 
     pub(super) async fn deliver(&self, items: &[RemoteItem], encoder: RequestEncoder<'_>) -> DeliveryOutcome {
@@ -194,13 +207,15 @@ impl DirectClient {
 
     /// Finds out by probes whether a request was refused for its samples.
     async fn confirm_refusal(&self, message: RemoteWriteMessage, reason: String) -> SendResult {
-        let probe = encode::probe(message);
+        let form = self.probe_form();
+        let probe = encode::probe(message, form);
         let needed = self.probes.lock().accepted + PROBES_IN_A_ROW;
         while self.probes.lock().accepted < needed {
             match self.exchange(message, &probe).await {
                 SendResult::Stored(_) => self.probes.lock().accepted += 1,
                 SendResult::Refused(reason, _) | SendResult::NothingStored(reason) => {
                     self.probes.lock().last_refused = Some(Instant::now());
+                    self.try_other_probes(message, form).await;
                     let reason = format!("even a request without samples is refused: {reason}");
                     return SendResult::Later(reason, None);
                 }
@@ -213,6 +228,27 @@ impl DirectClient {
             return SendResult::Later(reason, None);
         }
         SendResult::Refused(reason, None)
+    }
+
+    /// Changes to a form of probe that the receiver accepts, if there is one. That confirms no refusal yet, since a fault
+    /// may have ended meanwhile.
+    async fn try_other_probes(&self, message: RemoteWriteMessage, refused: ProbeForm) {
+        for form in ProbeForm::ALL {
+            if form != refused
+                && matches!(
+                    self.exchange(message, &encode::probe(message, form)).await,
+                    SendResult::Stored(_)
+                )
+            {
+                let mut probes = self.probes.lock();
+                probes.form = form;
+                // The refusal of a form that was never accepted is no sign of a broken backend.
+                if probes.accepted == 0 {
+                    probes.last_refused = None;
+                }
+                return;
+            }
+        }
     }
 
     /// Changes to remote write 1.0 after a request of 2.0 was not understood. Returns what is then known of that request.

@@ -13,6 +13,24 @@ use crate::lanes::{RemoteItem, RemoteValue};
 /// Metadata of metric families, by name.
 pub(super) type MetadataByFamily = HashMap<String, MetricMetadata>;
 
+/// The metric that probes name.
+const PROBE_METRIC: &str = "norn_remote_write_probe";
+
+/// What a request without samples holds in remote write 1.0. No single form is accepted by all receivers.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum ProbeForm {
+    /// Only metadata, as Prometheus sends it.
+    #[default]
+    Metadata,
+    Empty,
+    /// One series without samples.
+    Series,
+}
+
+impl ProbeForm {
+    pub(super) const ALL: [Self; 3] = [Self::Metadata, Self::Empty, Self::Series];
+}
+
 /// Writes a request.
 pub(super) fn request(
     message: RemoteWriteMessage,
@@ -33,16 +51,25 @@ pub(super) fn series_request(message: RemoteWriteMessage, items: &[RemoteItem]) 
     }
 }
 
-/// Writes a request without samples. In 1.0 it has metadata, because some receivers refuse an empty one.
-pub(super) fn probe(message: RemoteWriteMessage) -> Vec<u8> {
-    match message {
-        RemoteWriteMessage::V1 => metadata(&[MetricMetadata {
-            family: "norn_remote_write_probe".to_owned(),
+/// Writes a request without samples. In 2.0 it is always empty.
+pub(super) fn probe(message: RemoteWriteMessage, form: ProbeForm) -> Vec<u8> {
+    match (message, form) {
+        (RemoteWriteMessage::V1, ProbeForm::Metadata) => metadata(&[MetricMetadata {
+            family: PROBE_METRIC.to_owned(),
             metric_type: MetricType::Gauge,
             help: "Has no samples. Norn sends this text to test the way to a receiver.".to_owned(),
             unit: String::new(),
         }]),
-        RemoteWriteMessage::V2 => series_request(message, &[]),
+        (RemoteWriteMessage::V1, ProbeForm::Series) => {
+            let mut series = Vec::new();
+            labels(&mut series, &LabelSet::from_pairs([("__name__", PROBE_METRIC)]), &mut Vec::new());
+            let mut out = Vec::new();
+            bytes(&mut out, 1, &series);
+            out
+        }
+        (RemoteWriteMessage::V1, ProbeForm::Empty) | (RemoteWriteMessage::V2, _) => {
+            series_request(message, &[])
+        }
     }
 }
 
