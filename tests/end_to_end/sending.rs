@@ -506,7 +506,7 @@ async fn the_answers_of_a_proxy_move_no_position() {
 
     status.store(400, Ordering::Relaxed);
     let first_ms = write(&remote, exact_now_ms()).await;
-    let reason = "even a request without samples is refused: server returned HTTP status 400 Bad Request: the proxy's page";
+    let reason = "a refusal without counts of written samples: server returned HTTP status 400 Bad Request: the proxy's page";
     wait_for_log(&norn, reason).await;
     assert!(run_doctor().await.contains(&format!("warn  receivers: hub: {reason}")));
     // The hub has never answered, so this could also be a receiver of remote write 1.0.

@@ -1,9 +1,9 @@
 //! Delivers samples to a receiver, and says what became of them. Its caller keeps them, in a queue or in storage, and decides when to retry.
 //!
 //! A proxy or a broken backend also answers 400. So stored samples count as refused only if the response has counts of written samples,
-//! or if the probes that follow it are all accepted. A probe has no samples, so nothing that was partly stored is sent twice.
-//! Probes cannot detect a fault that has already ended. So if certainly nothing of the request was stored, the request
-//! is sent once more after the probes.
+//! or if the probes that follow it are all accepted; a 400 of 2.0 needs the counts. A probe has no samples,
+//! so nothing that was partly stored is sent twice. Probes cannot detect a fault that has already ended.
+//! So if certainly nothing of the request was stored, the request is sent once more after the probes.
 
 use std::borrow::Cow;
 use std::time::Duration;

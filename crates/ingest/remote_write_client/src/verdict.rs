@@ -73,8 +73,14 @@ pub(super) fn judge(response: WriteResponse, message: RemoteWriteMessage, policy
         (RetryPolicy::Queued { retries_429 }, StatusCode::TOO_MANY_REQUESTS) => !retries_429,
         (RetryPolicy::Queued { .. }, _) => !status.is_server_error(),
     };
+    // A receiver of 2.0 must report counts also when it refuses. Proxies do not answer 409 or 422 by themselves.
+    let is_from_proxy = message == RemoteWriteMessage::V2 && (is_page || status == StatusCode::BAD_REQUEST);
     match written {
         _ if !is_final => SendResult::Later(reason, after),
+        // Probes cannot clear such a proxy, since it may refuse only large requests, or some contents.
+        None if is_from_proxy && policy == RetryPolicy::Stored => {
+            SendResult::Later(format!("a refusal without counts of written samples: {reason}"), after)
+        }
         // No receiver answers with a page, and in 2.0 missing counts mean that nothing was written.
         None if is_page || message == RemoteWriteMessage::V2 => SendResult::NothingStored(reason),
         _ => SendResult::Refused(reason, written),
@@ -98,7 +104,8 @@ mod tests {
             (V2, 415, None, "use 1.0", "use 1.0"),
             (V1, 415, None, "refused", "retry"),
             (V2, 400, Some(2), "refused but 2", "refused but 2"),
-            (V2, 400, None, "none stored", "none stored"),
+            (V2, 400, None, "none stored", "retry"),
+            (V2, 409, None, "none stored", "none stored"),
             (V1, 400, None, "refused", "refused"),
             (V1, 409, None, "refused", "refused"),
             (V1, 401, None, "refused", "retry"),
