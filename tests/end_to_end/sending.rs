@@ -526,6 +526,13 @@ async fn the_answers_of_a_proxy_move_no_position() {
     wait_for_log(&norn, "even an invalid request is accepted with 202").await;
     status.store(0, Ordering::Relaxed);
     wait_for_samples(&hub.api(), &[first_ms, second_ms, third_ms]).await;
+
+    // This process has now seen the hub's counts, so it misses them.
+    status.store(204, Ordering::Relaxed);
+    let fourth_ms = write(&remote, exact_now_ms()).await;
+    wait_for_log(&norn, "reports nothing as written, unlike before").await;
+    status.store(0, Ordering::Relaxed);
+    wait_for_samples(&hub.api(), &[first_ms, second_ms, third_ms, fourth_ms]).await;
 }
 
 #[tokio::test]

@@ -1,9 +1,9 @@
 //! Delivers samples to a receiver, and says what became of them. Its caller keeps them, in a queue or in storage, and decides when to retry.
 //!
 //! A proxy or a broken backend also answers 400. So stored samples count as refused only if the response has counts of written samples,
-//! or if the probes that follow it are all accepted; a 400 of 2.0 needs the counts. A probe has no samples,
-//! so nothing that was partly stored is sent twice. Probes cannot detect a fault that has already ended.
-//! So if certainly nothing of the request was stored, the request is sent once more after the probes.
+//! or if the probes that follow it are all accepted. In remote write 2.0, a 400 needs the counts. A probe has no samples, so nothing
+//! that was partly stored is sent twice. Probes cannot detect a fault that has already ended. So if certainly nothing of the request
+//! was stored, the request is sent once more after the probes.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -34,6 +34,10 @@ const PROBES_IN_A_ROW: u64 = 8;
 /// miss the broken backend, and blame the samples.
 const REFUSED_PROBE_MEMORY: Duration = Duration::from_secs(60);
 
+/// For this long samples wait if a receiver that has reported counts accepts them without. A proxy may be swallowing them, or the
+/// receiver may now take only 1.0, and both look the same. The alarm fires after ten minutes, so a person hears of it first.
+const MISSING_COUNTS_WAIT: Duration = Duration::from_secs(15 * 60);
+
 /// Writes the body of a request.
 type RequestEncoder<'a> = &'a (dyn Fn(RemoteWriteMessage, &[RemoteItem]) -> Vec<u8> + Sync);
 
@@ -43,6 +47,30 @@ pub struct DirectClient {
     sender: RemoteSender,
     message: Mutex<RemoteWriteMessage>,
     probes: Mutex<ProbeHistory>,
+    counts: Mutex<CountsHistory>,
+}
+
+/// Whether a receiver's successes have had counts of written samples. Another URL gets a new client, and so a new history.
+#[derive(Clone, Copy, Default)]
+enum CountsHistory {
+    #[default]
+    NeverReported,
+    Reported,
+    MissingSince(Instant),
+}
+
+impl CountsHistory {
+    /// Notes a success without counts, and returns whether its samples must wait.
+    fn note_missing(&mut self, now: Instant) -> bool {
+        match *self {
+            Self::NeverReported => false,
+            Self::Reported => {
+                *self = Self::MissingSince(now);
+                true
+            }
+            Self::MissingSince(since) => now.duration_since(since) < MISSING_COUNTS_WAIT,
+        }
+    }
 }
 
 /// The answers to a receiver's probes. Requests that are refused at the same time share them.
@@ -93,6 +121,7 @@ impl DirectClient {
             sender: RemoteSender::dialing(config.clone(), dialer)?,
             message: Mutex::new(config.message),
             probes: Mutex::default(),
+            counts: Mutex::default(),
             config,
         })
     }
@@ -297,11 +326,29 @@ impl DirectClient {
     }
 
     async fn exchange(&self, message: RemoteWriteMessage, bytes: &[u8]) -> SendResult {
-        match self.sender.send(message, bytes).await {
-            Ok(response) => judge(response, message, RetryPolicy::from_config(&self.config)),
+        let response = match self.sender.send(message, bytes).await {
+            Ok(response) => response,
             // Even a missing secret file may come back, so retry.
-            Err(error) => SendResult::Later(service::chain(&error), None),
+            Err(error) => return SendResult::Later(service::chain(&error), None),
+        };
+        // Only stored samples can wait, and a 415 leaves no doubt.
+        let may_wait = self.config.is_from_storage && response.status.is_success();
+        let result = judge(response, message, RetryPolicy::from_config(&self.config));
+        match &result {
+            SendResult::Stored(Some(_)) => *self.counts.lock() = CountsHistory::Reported,
+            SendResult::UnknownMessage(reason)
+                if may_wait && self.counts.lock().note_missing(Instant::now()) =>
+            {
+                let minutes = MISSING_COUNTS_WAIT.as_secs() / 60;
+                let reason = format!(
+                    "{reason}, unlike before: check what answers at the URL, or remove protobuf_message. \
+                     After {minutes} minutes of this, remote write 1.0 is tried, in which any success counts"
+                );
+                return SendResult::Later(reason, None);
+            }
+            _ => {}
         }
+        result
     }
 
     /// Sends metadata once, as remote write 1.0: version 2.0 attaches it to series, which other shards may hold.
@@ -312,4 +359,20 @@ impl DirectClient {
 
 fn is_float(item: &RemoteItem) -> bool {
     matches!(item.what, RemoteValue::Sample { value: SampleValue::Float(_), .. })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn samples_wait_for_counts_only_where_some_were_reported_and_not_for_ever() {
+        let start = Instant::now();
+        let times = [start, start + MISSING_COUNTS_WAIT / 2, start + MISSING_COUNTS_WAIT];
+        for (mut history, expected) in
+            [(CountsHistory::NeverReported, [false; 3]), (CountsHistory::Reported, [true, true, false])]
+        {
+            assert_eq!(times.map(|now| history.note_missing(now)), expected);
+        }
+    }
 }
