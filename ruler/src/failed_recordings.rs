@@ -7,7 +7,8 @@
 //!    group moves to another ruler.
 //! 3. `readers` follows the failed rules through the rules that read their results.
 //!
-//! Nothing is stored: after a restart of all rulers, the next failure begins a new gap.
+//! Nothing is stored: after a restart of all rulers, or when an edit moves the rule, the next failure begins a new gap. The crate `alerts`
+//! lets earlier holds go on through it.
 
 mod readers;
 

@@ -107,6 +107,43 @@ async fn an_unavailable_recording_rule_holds_the_alerts_of_its_readers_on_all_ru
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failing_recording_rule_holds_alerts_through_a_restart_and_a_move() {
+    let rules = "groups: [{name: first, rules: [{record: ratio, expr: blocks}]}, \
+                 {name: second, rules: [{alert: A, expr: ratio}]}]";
+    let mut bench = RulerBench::new(rules).await;
+    bench.alerts.times.lookback_ms = 20_000;
+    let fails_ms = now_ms() + 30_000;
+    let has_recovered = Arc::new(AtomicBool::new(false));
+    let recovery = Arc::clone(&has_recovered);
+    bench
+        .add_querier("q", move |query, time_ms| match query {
+            "blocks" if time_ms >= fails_ms && !recovery.load(Ordering::Relaxed) => {
+                Err(status(ErrorKind::Unavailable, "the bucket is down"))
+            }
+            _ => Ok(Vec::from_iter((time_ms < fails_ms + 20_000).then(|| (set(&[]), 1.0)))),
+        })
+        .await;
+    bench.raise_level().await;
+    let (first, first_ruler) = bench.start("r0").await;
+    until(|| list_firing(&[&first_ruler]) == "A").await;
+    pass_seconds(90).await;
+    first_ruler.hand_over().await;
+    stop(first).await;
+    let (second, ruler) = bench.start("r1").await;
+    pass_seconds(60).await;
+    assert_eq!(list_firing(&[&ruler]), "A", "the only ruler has restarted");
+
+    bench.replace(&ruler, &rules.replace("first", "renamed"));
+    pass_seconds(60).await;
+    assert_eq!(list_firing(&[&ruler]), "A", "the recording rule has moved");
+
+    has_recovered.store(true, Ordering::Relaxed);
+    pass_seconds(30).await;
+    assert_eq!(list_firing(&[&ruler]), "");
+    stop(second).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_group_that_vanished_with_its_ruler_is_retired() {
     let kept = "{name: kept, interval: 1m, rules: [{alert: A, expr: up}]}";
     let gone = "{name: gone, interval: 1m, rules: [{alert: B, expr: up}]}";

@@ -111,6 +111,8 @@ fn alerts_come_and_go() {
         ("no hold is renewed for an alert that was absent", (0, 0), "xee__ee___", "FFFFFFFFRR"),
         ("it is for one that was back", (0, 0), "xee_xee______", "FFFFFFFFFFFFR"),
         ("a failing recording rule holds, until a lookback later", (0, 0), "xrrrrrrr_____", "FFFFFFFFFFFFR"),
+        ("also if its start was forgotten", (0, 0), "xrr_rrrrrr_____", "FFFFFFFFFFFFFFR"),
+        ("brief failures keep no ended alert", (0, 0), "xr__r__r__", "FFFFFFRRRR"),
         ("it holds nothing that is pending", (2, 0), "xxrxxx", "pp.ppF"),
         ("an absent cluster is like a failed query", (0, 0), "xccccccc______", "FFFFFFFFFFFFFR"),
         ("also for what is pending", (4, 0), "xxccxxx", "ppppppF"),
@@ -246,6 +248,29 @@ fn a_successor_holds_alerts_through_a_gap_that_changed_none() {
     let firing = [3, 4, 5, 6, 7]
         .map(|minute| successor.step(&mut state, Vec::new(), minute * MINUTE, &options(0, 0)).0.len());
     assert_eq!(firing, [1, 1, 1, 1, 0]);
+}
+
+#[test]
+fn a_hold_outlasts_restarts_until_its_recording_rule_has_failed_again() {
+    let settings = options(0, 0);
+    let mut state = AlertingState::default();
+    let mut ruler = TestRuler::take(&mut state, 1);
+    ruler.step(&mut state, vec![found("a", 1.0)], 0, &settings);
+    ruler.loaded.note_failed_recording(TimeRange::from_ms(0, MINUTE));
+    ruler.step(&mut state, Vec::new(), MINUTE, &settings);
+    // Each ruler runs for three minutes, and stops before the recording rule has timed out.
+    for minute in 2..14 {
+        let at_ms = minute * MINUTE;
+        if minute % 3 == 2 {
+            ruler = TestRuler::take(&mut state, minute as u64);
+            ruler.loaded.note_takeover();
+            ruler.loaded.note_gap(TimeRange::from_ms(at_ms - 2_000, at_ms - 1_000));
+        }
+        assert_eq!(ruler.step(&mut state, Vec::new(), at_ms, &settings).0.len(), 1, "minute {minute}");
+    }
+    let firing =
+        [14, 15, 16].map(|minute| ruler.step(&mut state, Vec::new(), minute * MINUTE, &settings).0.len());
+    assert_eq!(firing, [1, 1, 0], "a lookback after the last restart");
 }
 
 #[test]
