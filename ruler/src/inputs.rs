@@ -13,6 +13,8 @@ use crate::needed_metrics::NeededMetrics;
 
 /// The most rules of a run. Each is compared with all others, and a group may have tens of thousands.
 const RUN_RULES_MAX: usize = 256;
+/// How much memory a rule's patterns of metric names may keep, once they are compiled. Larger ones are forgotten.
+const NAME_PATTERNS_BYTES_MAX: usize = 64 << 10;
 
 /// The inputs of all rules of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,9 +35,16 @@ pub(crate) struct RuleInputs {
     pub(crate) ranges_ms: Vec<i64>,
     /// The metrics that its selectors name exactly.
     pub(crate) metrics: Vec<String>,
-    /// For each of those selectors, the other labels that it compares with `=`, and their values.
-    pub(crate) required_labels: Vec<Vec<(String, String)>>,
+    pub(crate) selectors: Vec<NamedSelector>,
     pub(crate) needed: NeededMetrics,
+}
+
+/// A selector that gives the name of its metrics, exactly or by a pattern.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NamedSelector {
+    pub(crate) name: Matcher,
+    /// The other labels that it compares with `=`, and their values.
+    pub(crate) required_labels: Vec<(String, String)>,
 }
 
 /// What is kept of a rule's parsed expression, whose compiled patterns may take megabytes.
@@ -62,6 +71,21 @@ impl GroupInputs {
     }
 }
 
+impl NamedSelector {
+    fn from_matchers(matchers: &[Matcher]) -> Option<Self> {
+        let name = matchers.iter().find(|matcher| &*matcher.name == METRIC_NAME && !matcher.is_negative())?;
+        let required =
+            matchers.iter().filter(|matcher| &*matcher.name != METRIC_NAME && matcher.op == MatchOp::Equal);
+        let required_labels =
+            required.map(|matcher| (matcher.name.to_string(), matcher.value.to_string())).collect();
+        Some(Self { name: name.clone(), required_labels })
+    }
+
+    pub(crate) fn is_pattern(&self) -> bool {
+        self.name.op == MatchOp::Regex
+    }
+}
+
 impl<'a> ParsedRule<'a> {
     fn new(rule: &'a RuleConfig, options: ParserOptions) -> Self {
         // An uploaded rule may need a feature flag that is gone.
@@ -77,7 +101,7 @@ impl<'a> ParsedRule<'a> {
             is_heartbeat: matches!(rule, RuleConfig::Alerting(_)) && expr.selectors().next().is_none(),
             ranges_ms: ranges.filter_map(|range| range.resolve(0, 0).ok()).collect(),
             metrics: expr.selectors().filter_map(find_exact_name).collect(),
-            required_labels: expr.selectors().filter_map(list_required_labels).collect(),
+            selectors: list_named_selectors(&expr),
             needed: NeededMetrics::from_expr(&expr),
         };
         let reads_any_metric = inputs.metrics.len() < expr.selectors().count()
@@ -131,12 +155,14 @@ pub(crate) fn find_exact_name(selector: &[Matcher]) -> Option<String> {
     Some(name.value.to_string())
 }
 
-/// Returns the labels that a selector compares with `=`; `None` if it names no metric exactly.
-fn list_required_labels(selector: &[Matcher]) -> Option<Vec<(String, String)>> {
-    find_exact_name(selector)?;
-    let required =
-        selector.iter().filter(|matcher| &*matcher.name != METRIC_NAME && matcher.op == MatchOp::Equal);
-    Some(required.map(|matcher| (matcher.name.to_string(), matcher.value.to_string())).collect())
+fn list_named_selectors(expr: &Expr) -> Vec<NamedSelector> {
+    let mut selectors: Vec<NamedSelector> =
+        expr.selectors().filter_map(NamedSelector::from_matchers).collect();
+    let patterns_bytes: usize = selectors.iter().map(|selector| selector.name.pattern_size_bytes()).sum();
+    if patterns_bytes > NAME_PATTERNS_BYTES_MAX {
+        selectors.retain(|selector| !selector.is_pattern());
+    }
+    selectors
 }
 
 /// `info()` reads series that no selector names.

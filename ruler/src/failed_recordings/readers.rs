@@ -7,6 +7,7 @@ use config::rules::{RecordingRule, RuleConfig};
 use model::TimestampMs;
 
 use super::RulePosition;
+use crate::inputs::NamedSelector;
 use crate::load::LoadedGroup;
 
 /// A rule, by its group and its index in it.
@@ -18,12 +19,16 @@ pub(super) fn find_alerting_readers(
     failures: &HashMap<RulePosition, TimestampMs>,
 ) -> HashMap<RulePosition, TimestampMs> {
     let mut unvisited: HashMap<&str, Vec<GroupRule<'_>>> = HashMap::new();
+    let mut unvisited_with_patterns: Vec<GroupRule<'_>> = Vec::new();
     let mut failed: Vec<(GroupRule<'_>, TimestampMs)> = Vec::new();
     for group in groups.iter().map(Arc::as_ref) {
         let mut position = (group.lease(), 0);
         for (index, inputs) in group.inputs.rules.iter().enumerate() {
             for metric in &inputs.metrics {
                 unvisited.entry(metric).or_default().push((group, index));
+            }
+            if inputs.selectors.iter().any(NamedSelector::is_pattern) {
+                unvisited_with_patterns.push((group, index));
             }
             position.1 = index;
             // After an edit, the position of a failure may be that of an alerting rule.
@@ -41,7 +46,9 @@ pub(super) fn find_alerting_readers(
             starts.entry((group.lease(), index)).or_insert(since_ms);
             continue;
         };
-        if let Some(readers) = unvisited.get_mut(rule.record.as_str()) {
+        for readers in
+            unvisited.get_mut(rule.record.as_str()).into_iter().chain([&mut unvisited_with_patterns])
+        {
             let affected = readers.extract_if(.., |reader| may_read(*reader, group, rule));
             failed.extend(affected.map(|reader| (reader, since_ms)));
         }
@@ -60,8 +67,10 @@ fn may_read((reader, index): GroupRule<'_>, group: &LoadedGroup, rule: &Recordin
     let agrees = |(name, value): &(String, String)| {
         rule.labels.get(name).is_none_or(|recorded| recorded.is_empty() || recorded == value)
     };
-    let mut selectors = inputs.metrics.iter().zip(&inputs.required_labels);
-    is_trusted && selectors.any(|(metric, required)| *metric == rule.record && required.iter().all(agrees))
+    let selects = |selector: &NamedSelector| {
+        selector.name.matches(&rule.record) && selector.required_labels.iter().all(agrees)
+    };
+    is_trusted && inputs.selectors.iter().any(selects)
 }
 
 #[cfg(test)]
@@ -81,7 +90,9 @@ groups:
       - {alert: B, expr: 'up and ratio{slo="b"}'}
       - {alert: Any, expr: ratio}
       - {alert: Chained, expr: burn}
-      - {alert: Other, expr: up}
+      - {alert: Other, expr: 'up or {__name__=~"rat|urn"}'}
+      - {alert: Listed, expr: '{__name__=~"burn|fire"}'}
+      - {alert: Prefix, expr: '{__name__=~"rat.*", slo="b"}'}
 "#;
 
     #[test]
@@ -90,9 +101,9 @@ groups:
         let file = NamedFile { name: "r.yml".to_owned(), file, owner: None };
         let groups: Vec<_> = resolve(&file, &RulerConfig::default()).map(Arc::new).collect();
         for (failures, expected) in [
-            (&[(0, 1)][..], "A 1, Any 1, Chained 1"),
-            (&[(1, 1)], "Any 1, B 1"),
-            (&[(0, 2), (1, 1), (2, 3)], "A 2, Any 1, B 1, Chained 2"),
+            (&[(0, 1)][..], "A 1, Any 1, Chained 1, Listed 1"),
+            (&[(1, 1)], "Any 1, B 1, Prefix 1"),
+            (&[(0, 2), (1, 1), (2, 3)], "A 2, Any 1, B 1, Chained 2, Listed 2, Prefix 1"),
             (&[(3, 1), (99, 1)], ""),
         ] {
             let failures = failures
