@@ -48,6 +48,21 @@ impl ScrapeSchedule {
         self.next_after(if set_back { now_ms } else { now_ms.max(planned_ms) })
     }
 
+    /// As [`Self::following`], after a scrape with this timestamp. The result may have passed already.
+    ///
+    /// A scrape that began late, as after a hand-over, may last beyond the next planned time. That time is kept if the
+    /// target answers within an interval, since its scrapes then catch up with the plan.
+    pub(crate) fn following_scrape(
+        &self,
+        planned_ms: TimestampMs,
+        scrape_ms: TimestampMs,
+        now_ms: TimestampMs,
+    ) -> TimestampMs {
+        let catches_up =
+            u64::try_from(now_ms.ms_since(scrape_ms)).is_ok_and(|took_ms| took_ms < self.interval_ms);
+        self.following(planned_ms, if catches_up { scrape_ms } else { now_ms })
+    }
+
     /// Returns how long to wait for a planned time; never longer than the interval, whatever the clock does.
     pub(crate) fn wait(&self, planned_ms: TimestampMs, now_ms: TimestampMs) -> Duration {
         let wait_ms = u64::try_from(planned_ms.ms_since(now_ms)).unwrap_or(0);
@@ -97,6 +112,22 @@ mod tests {
             TimestampMs(15_000),
             "the clock was set back"
         );
+    }
+
+    #[test]
+    fn a_late_scrape_of_a_slow_target_does_not_cost_the_next_one() {
+        let schedule = ScrapeSchedule::new(3_000, 0);
+        for (case, scrape, now, next) in [
+            ("in time", 3_000, 5_000, 6_000),
+            ("late", 4_500, 6_500, 6_000),
+            ("slower than the interval", 3_000, 6_000, 9_000),
+            ("begun after a pause", 31_000, 31_100, 33_000),
+            ("the clock was set back", 3_000, -5_000, -3_000),
+        ] {
+            let following =
+                schedule.following_scrape(TimestampMs(3_000), TimestampMs(scrape), TimestampMs(now));
+            assert_eq!(following, TimestampMs(next), "{case}");
+        }
     }
 
     #[test]

@@ -154,7 +154,7 @@ impl TargetLoop {
                 self.shared.metrics.fenced.inc();
                 self.status.progress.lock().note_missed(tokio::time::Instant::now());
             }
-            planned_ms = schedule.following(planned_ms, TimestampMs::now());
+            planned_ms = schedule.following_scrape(planned_ms, time_ms, TimestampMs::now());
         }
     }
 
