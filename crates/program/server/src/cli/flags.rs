@@ -229,7 +229,7 @@ pub(crate) struct AlertFlags {
     /// Minimum interval before an alert is resent to Alertmanagers
     #[arg(long = "rules.alert.resend-delay", value_name = "DURATION", value_parser = duration, default_value = "1m")]
     pub(crate) resend_delay: Duration,
-    /// Longest outage after which the state of pending alerts is restored
+    /// Longest outage after which the state of pending alerts is restored; held alerts also end after this time
     #[arg(
         long = "rules.alert.for-outage-tolerance",
         value_name = "DURATION",
