@@ -39,7 +39,7 @@ pub(crate) use self::rule_scope::RuleViews;
 use crate::local::late;
 use crate::metrics::EntryMetrics;
 use crate::sources::routes::{choose_routes, drop_answered_assumptions};
-use crate::sources::same_labels::{leave_one, set_times};
+use crate::sources::same_labels::{apply_since, leave_one};
 use crate::sources::thanos_stores::ThanosStores;
 use crate::sources::watch::{FollowedEntry, WatchedStatus};
 use crate::sources::{KnownCluster, RemoteQuerier, SourceOptions};
@@ -176,10 +176,8 @@ impl ClusterSet {
         let mut ways = choose_routes(&name, own.as_ref(), &options.path, &statuses);
         let mirror_of: Vec<_> = entries.iter().map(|entry| entry.config.mirror_of.as_deref()).collect();
         leave_one(&mut ways, &statuses, &mirror_of);
-        let far = ways.iter_mut().zip(entries.iter()).flat_map(|(clusters, entry)| {
-            clusters.iter_mut().map(move |known| (known, entry.config.since_ms))
-        });
-        set_times(own.iter_mut().map(|known| (known, self.thanos.own_since_ms)).chain(far));
+        let since: Vec<_> = entries.iter().map(|entry| entry.config.since_ms).collect();
+        apply_since(own.as_mut().map(|own| (own, self.thanos.own_since_ms)), &mut ways, &statuses, &since);
         drop_answered_assumptions(own.as_ref(), &mut ways);
         let remote = |((entry, (_, status)), clusters): ((&Arc<FollowedEntry>, _), _)| {
             RemoteQuerier::new(Arc::clone(entry), status, clusters, Arc::clone(options))

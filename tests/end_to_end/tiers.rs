@@ -452,3 +452,37 @@ async fn a_site_that_began_with_a_copy_of_a_disk_is_reported_in_any_tier() {
         );
     }
 }
+
+/// Returns the entry of a cluster that took over a minute ago.
+fn successor_entry(name: &str, address: &str) -> Value {
+    let since = jiff::Timestamp::from_millisecond(now_ms() - 60_000).expect("a time");
+    json!({"name": name, "addresses": [address], "since": since.to_string()})
+}
+
+#[tokio::test]
+async fn a_successor_behind_a_hub_ends_the_old_cluster_and_does_not_hide_its_loss() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let new = start_leaf(dir, "us", 3.0).await;
+    let region =
+        Hub::start(dir, "region", json!({"clusters": [successor_entry("us-2", &new.address)]})).await;
+    let reads_region = format!("clusters: [{}]", entry("region", &region.address));
+    let mut old = Site::start(dir, "cluster: us", (&reads_region, ""), &[]).await;
+    old.write(&[series("load", &[("pod", "old")], vec![(now_ms(), 2.0)])]).await;
+    let clusters = [entry("region", &region.address), labelled_entry("us", &old.address)];
+    let mut top = Hub::start(dir, "top", json!({"clusters": clusters})).await;
+    becomes(&top.norn, "sum(load)", "3").await;
+    becomes(&old.norn, "sum(load)", "3").await;
+    let as_its_rules = ask(&old.norn, "sum(load)", &[("as_cluster", "us")]).await;
+    assert_eq!(value(&as_its_rules), Some("2"), "{as_its_rules}");
+
+    old.norn.kill();
+    top.restart().await;
+    until("the region's announcement", async || {
+        let stores = top.norn.api().data("/api/v1/stores", &[]).await?;
+        if stores["query"][0]["lastError"].is_null() { Ok(()) } else { Err(stores.to_string()) }
+    })
+    .await;
+    let past = ask(&top.norn, "sum(load offset 1h)", &[]).await;
+    assert!(past["error"].to_string().contains(r#"cluster \"us\""#), "{past}");
+}

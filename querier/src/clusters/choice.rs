@@ -63,6 +63,16 @@ impl ChosenClusters {
         }
     }
 
+    /// Lets the own cluster go on to the present if the one that has taken over from it is not read. Its rules would otherwise see
+    /// nothing, and resolve their alerts.
+    fn extend_own_times(&mut self) {
+        let Some(own) = self.own.as_mut().and_then(|own| own.known.as_mut()) else { return };
+        let mut others = self.remotes.iter().flat_map(|remote| &remote.clusters);
+        if !others.any(|other| other.external == own.external && other.until_ms.is_none()) {
+            own.until_ms = None;
+        }
+    }
+
     /// Divides each entry so that the origin and the time range of its series are known: a cluster that shares its external labels
     /// is asked alone. So is an absent one, which must neither fail nor delay a request about its neighbours.
     fn split_entries(&mut self) {
@@ -154,6 +164,7 @@ impl ClusterSet {
         let unserved = UnservedClusters { names: Vec::new(), completeness: options.completeness };
         let mut chosen =
             ChosenClusters { own, remotes, unknown: None, unserved, warnings: Vec::new(), held, options };
+        chosen.extend_own_times();
         chosen.split_entries();
         chosen
     }

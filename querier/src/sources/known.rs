@@ -34,6 +34,11 @@ pub(crate) struct KnownCluster {
     pub(crate) since_ms: Option<TimestampMs>,
     /// The time before which its samples are used, ms, if another such cluster has newer ones.
     pub(crate) until_ms: Option<TimestampMs>,
+    /// The `since` of its entry at a querier of its path, ms. Unlike `since_ms`, it is also set where no older cluster is known,
+    /// because a querier above may know one.
+    pub(crate) takeover_ms: Option<TimestampMs>,
+    /// Whether it is read through a querier before 0.8.0, which does not announce `takeover_ms`.
+    pub(crate) is_takeover_unknown: bool,
     /// Whether it can say which samples have changed. Release 0.2.0 cannot, nor can it pass the question on.
     pub(crate) reports_changes: bool,
     /// Why the announcing querier cannot read all of it.
@@ -247,6 +252,8 @@ impl From<&KnownCluster> for wire::Cluster {
             path: known.path.clone(),
             since_ms: known.since_ms.map(|time| time.0),
             until_ms: known.until_ms.map(|time| time.0),
+            takeover_ms: known.takeover_ms.map(|time| time.0),
+            reports_takeover: !known.is_takeover_unknown,
             reports_changes: known.reports_changes,
             outage: known.outage.clone().unwrap_or_default(),
             presence: presence.into(),
@@ -277,6 +284,9 @@ impl From<wire::Cluster> for KnownCluster {
         Self {
             presence,
             is_reported: wire.is_reported,
+            takeover_ms: wire.takeover_ms.map(TimestampMs),
+            // A querier has no entry for its own cluster.
+            is_takeover_unknown: !wire.reports_takeover && wire.path.first() != Some(&wire.uuid),
             uuid: wire.uuid,
             name: wire.name,
             ready: wire.ready,
@@ -419,6 +429,7 @@ mod tests {
         sent.reports_changes = true;
         sent.outage = Some("no leader".to_owned());
         (sent.since_ms, sent.until_ms) = (Some(TimestampMs(3)), Some(TimestampMs(4)));
+        sent.takeover_ms = Some(TimestampMs(2));
         sent.is_reported = true;
         let reason = || Arc::from("gone");
         for presence in
@@ -433,6 +444,14 @@ mod tests {
     fn what_an_earlier_hub_assumes_is_known_by_its_id() {
         for (sent, expected) in [(known("hub/eu", &["hub"]), true), (known("a/b", &["hub", "a/b"]), false)] {
             assert_eq!(KnownCluster::from(wire::Cluster::from(&sent)).is_assumed(), expected, "{sent:?}");
+        }
+    }
+
+    #[test]
+    fn an_earlier_hub_may_hide_a_takeover() {
+        for (sent, expected) in [(known("1", &["hub", "1"]), true), (known("1", &["1"]), false)] {
+            let earlier = wire::Cluster { reports_takeover: false, ..wire::Cluster::from(&sent) };
+            assert_eq!(KnownCluster::from(earlier).is_takeover_unknown, expected, "{sent:?}");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Clusters with the same external labels, whose series cannot be told apart. One mirrors the other ([`leave_one`]), or
-//! continues where the other ended ([`set_times`]); else both are read, and their series are merged as replicas, with a warning.
+//! continues where the other ended ([`apply_since`]); else both are read, and their series are merged as replicas, with a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use model::TimestampMs;
 use model::labels::quote;
+use model::{TimeRange, TimestampMs};
 
 use super::known::KnownCluster;
 use super::watch::{EntryHealth, WatchedStatus};
@@ -39,9 +39,44 @@ pub(crate) fn leave_one(
     }
 }
 
+/// Applies `since` to the clusters with the same external labels, whether it is set here or at a querier on any route to them.
+/// `own` is the local cluster with its `since`, and `since` holds that of each entry.
+///
+/// A cluster passes on only the `takeover_ms` of its chosen route. Otherwise queriers that read each other would repeat a time to
+/// each other after it has left all configurations.
+pub(crate) fn apply_since(
+    own: Option<(&mut KnownCluster, Option<TimestampMs>)>,
+    ways: &mut [Vec<KnownCluster>],
+    entries: &[(&str, WatchedStatus)],
+    since: &[Option<TimestampMs>],
+) {
+    let mut takeovers: BTreeMap<&str, TimestampMs> = BTreeMap::new();
+    let mut clusters = Vec::from_iter(own);
+    for ((way, (_, status)), since_ms) in ways.iter_mut().zip(entries).zip(since.iter().copied()) {
+        for known in status.announced() {
+            let configured_ms = since_ms.filter(|_| known.is_announced_by_member());
+            if let Some(takeover_ms) = known.takeover_ms.max(configured_ms) {
+                let latest_ms = takeovers.entry(known.uuid.as_str()).or_insert(takeover_ms);
+                *latest_ms = takeover_ms.max(*latest_ms);
+            }
+        }
+        for known in way {
+            // A new cluster may also be a route to the one that it continues.
+            if known.is_announced_by_member() || status.own_cluster().is_none() {
+                known.takeover_ms = known.takeover_ms.max(since_ms);
+            }
+            clusters.push((known, since_ms));
+        }
+    }
+    set_times(clusters.into_iter().map(|(known, since_ms)| {
+        let start_ms = since_ms.max(known.since_ms).max(takeovers.get(known.uuid.as_str()).copied());
+        (known, start_ms)
+    }));
+}
+
 /// Sets the time range in which each cluster's samples are used, for clusters that share external labels. Each cluster comes
-/// with its configured start time.
-pub(crate) fn set_times<'a>(clusters: impl Iterator<Item = (&'a mut KnownCluster, Option<TimestampMs>)>) {
+/// with its start time.
+fn set_times<'a>(clusters: impl Iterator<Item = (&'a mut KnownCluster, Option<TimestampMs>)>) {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (known, since_ms) in clusters.filter(|(known, _)| known.ready) {
         groups.entry(known.external.clone()).or_default().push((known, since_ms));
@@ -72,11 +107,21 @@ pub(crate) fn are_alike<'a>(clusters: impl Iterator<Item = (&'a str, &'a KnownCl
 pub(crate) fn group_alike<'a>(
     clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>,
 ) -> Vec<Vec<&'a str>> {
-    let mut replicas: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    let mut by_labels: BTreeMap<_, Vec<(&str, TimeRange)>> = BTreeMap::new();
     for (entry, known) in clusters.filter(|(_, known)| known.ready) {
-        replicas.entry((&known.external, known.since_ms)).or_default().push(entry);
+        by_labels.entry(&known.external).or_default().push((entry, known.times()));
     }
-    replicas.into_values().filter(|entries| entries.len() > 1).collect()
+    let mut groups = Vec::new();
+    for group in by_labels.into_values() {
+        let count_within =
+            |times: &TimeRange| group.iter().filter(|(_, other)| !other.intersect(times).is_empty()).count();
+        let entries: Vec<&str> =
+            group.iter().filter(|(_, times)| count_within(times) > 1).map(|(entry, _)| *entry).collect();
+        if !entries.is_empty() {
+            groups.push(entries);
+        }
+    }
+    groups
 }
 
 /// Returns what is wrong with a group of [`group_alike`], and what helps.
@@ -97,9 +142,8 @@ pub(crate) fn alike_warnings<'a>(clusters: impl Iterator<Item = (&'a str, &'a Kn
 mod tests {
     use std::sync::Arc;
 
-    use model::TimeRange;
-
     use super::*;
+    use crate::sources::routes::choose_routes;
 
     fn known(cluster: &str) -> KnownCluster {
         let external = [("cluster".to_owned(), cluster.to_owned())].into();
@@ -175,6 +219,49 @@ mod tests {
         let named = || clusters.iter().map(|known| ("entry", known));
         assert!(are_alike(named()));
         assert_eq!(alike_warnings(named()), Vec::<String>::new());
+    }
+
+    #[test]
+    fn since_on_any_route_applies_to_all_clusters_with_those_labels() {
+        let seam = Some(TimestampMs(10));
+        let behind = |uuid: &str, path: &[&str]| KnownCluster {
+            uuid: uuid.to_owned(),
+            path: path.iter().map(|hop| (*hop).to_owned()).collect(),
+            ..known("us")
+        };
+        let old = behind("old", &["old"]);
+        let new = behind("new", &["new"]);
+        let far_old = behind("old", &["hub", "old"]);
+        let far_new = KnownCluster { takeover_ms: seam, ..behind("new", &["hub", "new"]) };
+        let earlier_new = KnownCluster { since_ms: seam, ..behind("new", &["hub", "new"]) };
+        let old_behind_new = behind("old", &["new", "old"]);
+        // Two entries, the `since` of the second, and the takeover that the new cluster passes on.
+        for (first, second, since_ms, passed_on) in [
+            (vec![old.clone()], vec![far_new.clone()], None, seam),
+            (vec![old.clone()], vec![far_old.clone(), earlier_new], None, None),
+            (vec![far_old.clone(), far_new], vec![new.clone()], None, None),
+            (vec![far_old], vec![new.clone()], seam, seam),
+            (vec![old], vec![new, old_behind_new], seam, seam),
+        ] {
+            let entries = [first, second].map(|clusters| {
+                let clusters = Some(Arc::new(clusters));
+                ("e", WatchedStatus { health: EntryHealth::Live, clusters, ..WatchedStatus::default() })
+            });
+            let mut ways = choose_routes("me", None, &[], &entries);
+            apply_since(None, &mut ways, &entries, &[None, since_ms]);
+            let times: Vec<_> = ways
+                .iter()
+                .flatten()
+                .map(|known| (known.uuid.as_str(), known.since_ms, known.until_ms, known.takeover_ms))
+                .collect();
+            assert_eq!(times, [("old", None, seam, None), ("new", seam, None, passed_on)], "{entries:?}");
+        }
+    }
+
+    #[test]
+    fn clusters_whose_times_overlap_are_alike() {
+        let clusters = [known("eu"), KnownCluster { since_ms: Some(TimestampMs(10)), ..known("eu") }];
+        assert_eq!(group_alike(["a", "b"].into_iter().zip(&clusters)), [["a", "b"]]);
     }
 
     #[test]

@@ -125,7 +125,7 @@ impl WatchedStatus {
         self.announced().iter().filter(is_direct).cloned().collect()
     }
 
-    fn announced(&self) -> &[KnownCluster] {
+    pub(super) fn announced(&self) -> &[KnownCluster] {
         self.clusters.as_deref().map_or(&[], Vec::as_slice)
     }
 
