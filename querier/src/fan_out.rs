@@ -311,7 +311,9 @@ impl Queryable for FanOut {
         check_names(self.options.unknown.as_deref())?;
         self.options.unserved.excuse(ReadKind::Samples)?;
         let sources = || self.members.iter().map(|member| &member.source);
-        let is_one = sources().map(|source| source.clusters().len()).sum::<usize>() == 1;
+        // An unknown successor joins any choice of clusters, after the chosen ones.
+        let clusters = sources().flat_map(|source| source.clusters());
+        let is_one = clusters.filter(|known| !known.is_unknown_successor()).count() <= 1;
         let only = sources().find(|source| is_one && !source.clusters().is_empty());
         let Some(source) = sources().find(|source| source.is_own()).or(only) else {
             let text =

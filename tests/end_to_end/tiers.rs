@@ -486,3 +486,25 @@ async fn a_successor_behind_a_hub_ends_the_old_cluster_and_does_not_hide_its_los
     let past = ask(&top.norn, "sum(load offset 1h)", &[]).await;
     assert!(past["error"].to_string().contains(r#"cluster \"us\""#), "{past}");
 }
+
+#[tokio::test]
+async fn a_choice_of_clusters_warns_of_a_successor_that_has_never_answered() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let old = start_leaf(dir, "us", 2.0).await;
+    let nobody = format!("127.0.0.1:{}", free_ports(1));
+    let clusters = [entry("us", &old.address), successor_entry("us-2", &nobody)];
+    let region = Hub::start(dir, "region", json!({"clusters": clusters})).await;
+    let top = Hub::start(dir, "top", json!({"clusters": [entry("region", &region.address)]})).await;
+    for hub in [&region, &top] {
+        for parameter in ["clusters", "as_cluster"] {
+            until("the old cluster's value, with a warning", async || {
+                let response = ask(&hub.norn, "sum(load)", &[(parameter, "us")]).await;
+                let is_named = response["warnings"].to_string().contains("us-2");
+                if value(&response) == Some("2") && is_named { Ok(()) } else { Err(response.to_string()) }
+            })
+            .await;
+        }
+        assert_eq!(hub.ask_as_alert("sum(load)&clusters=us").await, 503);
+    }
+}

@@ -196,6 +196,28 @@ impl ClusterSet {
         chosen
     }
 
+    /// Adds the entries that may continue one of the chosen remote clusters, so that the response says that they are missing. They
+    /// may as well continue another, so they fail only a caller that cannot pass on a warning.
+    fn add_unknown_successors(&self, chosen: &mut ChosenClusters) {
+        if chosen.remotes.is_empty() {
+            return;
+        }
+        let mut options = SourceOptions::clone(&chosen.options);
+        if options.completeness == Completeness::Strict {
+            options.completeness = Completeness::Partial;
+        }
+        let (_, remotes) = self.parties_for(&Arc::new(options));
+        for remote in &remotes {
+            for known in remote.clusters.iter().filter(|known| known.is_unknown_successor()) {
+                let is_chosen =
+                    chosen.remotes.iter().flat_map(|one| &one.clusters).any(|one| one.uuid == known.uuid);
+                if !is_chosen {
+                    chosen.remotes.push(remote.with(vec![known.clone()]));
+                }
+            }
+        }
+    }
+
     /// Returns the clusters with these ids. `names` says by id what to call those that this querier does not serve.
     pub(crate) fn with_uuids(
         &self,
@@ -268,9 +290,12 @@ impl ViewSource for ClusterSet {
         {
             return Arc::new(own.views.pin_view(scope.completeness, context.admission()));
         }
-        let chosen = self.named(self.options(scope.completeness, context.admission()), &scope.clusters);
+        let mut chosen = self.named(self.options(scope.completeness, context.admission()), &scope.clusters);
         if scope.is_own {
             return Arc::new(chosen.fan_out());
+        }
+        if !scope.clusters.is_empty() {
+            self.add_unknown_successors(&mut chosen);
         }
         self.with_other_systems(chosen, &scope, context.admission())
     }

@@ -97,6 +97,11 @@ impl KnownCluster {
         matches!(self.presence, Presence::Assumed { .. })
     }
 
+    /// Returns whether it continues another cluster, and nobody knows which: its entry has `since`, no labels, and has never answered.
+    pub(crate) fn is_unknown_successor(&self) -> bool {
+        self.is_assumed() && self.external.is_empty() && self.takeover_ms.is_some()
+    }
+
     /// Returns whether this description, from one route, is about the same cluster as that from another.
     pub(crate) fn describes(&self, other: &Self) -> bool {
         self.external == other.external
