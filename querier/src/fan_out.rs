@@ -13,6 +13,7 @@ mod merge;
 mod partitions;
 mod pruning;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::Completeness;
@@ -55,6 +56,9 @@ pub(crate) struct FanOutOptions {
     /// Whether lists of label values may include those that a missing cluster has announced for its own series. Those
     /// values come from the series of all tenants.
     pub(crate) shows_own_values: bool,
+    /// The label values by which spokes and the stores of Thanos are known. `None` in a request of another querier, which may know
+    /// more clusters than this one.
+    pub(crate) further_values: Option<BTreeSet<String>>,
 }
 
 impl FanOutOptions {

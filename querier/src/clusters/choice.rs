@@ -49,6 +49,7 @@ impl ChosenClusters {
             unserved: self.unserved,
             warnings: self.warnings,
             shows_own_values: false,
+            further_values: None,
         };
         (own.into_iter().chain(remotes).collect(), options)
     }
@@ -250,6 +251,21 @@ impl ClusterSet {
         warnings
     }
 
+    /// Returns the values that clusters have announced for their own series, and those of the labels of Thanos stores.
+    fn list_further_values(&self) -> BTreeSet<String> {
+        let (_, own) = self.identity();
+        let announced: Vec<Arc<Vec<KnownCluster>>> =
+            self.entries().iter().filter_map(|entry| entry.status().borrow().clusters.clone()).collect();
+        let mut values = BTreeSet::new();
+        for known in own.iter().chain(announced.iter().flat_map(|clusters| clusters.iter())) {
+            values.extend(known.own_values.values().flatten().flatten().cloned());
+        }
+        for labels in self.thanos.labels().into_iter().filter_map(|(_, labels)| labels) {
+            values.extend(labels.iter().map(|(_, value)| value.to_owned()));
+        }
+        values
+    }
+
     /// Returns a view of clusters of Norn together with the stores of Thanos and the servers of `remote_read`.
     pub(super) fn with_other_systems(
         &self,
@@ -274,6 +290,7 @@ impl ClusterSet {
             scope.clusters.is_empty() || scope.clusters.iter().any(|name| name == entry)
         });
         options.shows_own_values = matches!(scope.caller.readable(), TenantScope::All);
+        options.further_values = Some(self.list_further_values());
         Arc::new(FanOut::new(sources, options))
     }
 }

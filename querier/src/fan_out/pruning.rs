@@ -6,7 +6,7 @@
 //!
 //! | the source's labels | the query | the response |
 //! |---|---|---|
-//! | announced | asks for other clusters by their external labels | is complete |
+//! | announced | asks for other clusters by their external labels, and spells out no unknown value | is complete |
 //! | configured | spells out other clusters, and nothing else | is complete |
 //! | announced or configured | asks for another value, or for older times | warns |
 //! | unknown | names one other cluster | warns |
@@ -14,6 +14,7 @@
 //!
 //! A caller that cannot pass on warnings gets an error in their place.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -119,14 +120,17 @@ impl FanOutMember {
         if let Some(verdict) = earlier {
             return Ok(verdict);
         }
-        let verdict = self.check(wanted, &options.clusters).await?;
+        let verdict = self.check(wanted, options).await?;
         self.checked.lock().push((wanted.to_vec(), verdict.clone()));
         Ok(verdict)
     }
 
-    async fn check(&self, wanted: &[Selection], all: &[HeldCluster]) -> Result<Verdict, StorageError> {
+    async fn check(&self, wanted: &[Selection], options: &FanOutOptions) -> Result<Verdict, StorageError> {
+        let all: &[HeldCluster] = &options.clusters;
+        let further_values = options.further_values.as_ref();
         let is_about_others = || {
-            let excludes = |known| wanted.iter().all(|one| asks_for_others(&one.matchers, known, all));
+            let excludes =
+                |known| wanted.iter().all(|one| asks_for_others(&one.matchers, known, all, further_values));
             self.source.clusters().iter().all(excludes)
         };
         let given_up = async {
@@ -221,15 +225,30 @@ fn covers(checked: &[Selection], wanted: &[Selection]) -> bool {
 
 /// Returns whether a matcher rejects an external label of `known`, and matches that of another cluster. An assumed
 /// cluster may have series with any value, such as those of its spokes. So for such a cluster, the matcher must match
-/// only values of known clusters.
-fn asks_for_others(matchers: &[Matcher], known: &KnownCluster, all: &[HeldCluster]) -> bool {
+/// only values of known clusters. Any other cluster may have a new spoke, so the matcher must not spell out a value that
+/// is neither a cluster's nor among [`FanOutOptions::further_values`].
+fn asks_for_others(
+    matchers: &[Matcher],
+    known: &KnownCluster,
+    all: &[HeldCluster],
+    further_values: Option<&BTreeSet<String>>,
+) -> bool {
     let takes_others = |matcher: &Matcher| {
         let values = || all.iter().filter_map(|other| other.external.get(&*matcher.name));
-        if !known.is_assumed() {
-            return values().any(|value| matcher.matches(value));
-        }
+        let is_cluster = |one: &str| values().any(|value| value == one);
         let spelt = matcher.literal_values().filter(|_| !matcher.is_negative());
-        spelt.is_some_and(|spelt| spelt.iter().all(|one| values().any(|value| value == one)))
+        if known.is_assumed() {
+            return spelt.is_some_and(|spelt| spelt.into_iter().all(is_cluster));
+        }
+        // A pattern such as `eu-[0-9]` has literal values too, but does not say that they exist.
+        let text = matcher.value.replace('\\', "");
+        let is_unknown = |one: &str| {
+            !one.is_empty()
+                && text.contains(one)
+                && !is_cluster(one)
+                && further_values.is_some_and(|further| !further.contains(one))
+        };
+        values().any(|value| matcher.matches(value)) && !spelt.into_iter().flatten().any(is_unknown)
     };
     matchers.iter().any(|matcher| {
         known.external.get(&*matcher.name).is_some_and(|value| !matcher.matches(value))
@@ -274,11 +293,14 @@ mod tests {
         let silent = KnownCluster { name: "us".to_owned(), ..KnownCluster::default() };
         let assumed =
             KnownCluster { presence: Presence::Assumed { reason: "gone".into() }, ..announced.clone() };
+        let spokes = BTreeSet::from(["edge".to_owned()]);
         for (selector, when_announced, when_assumed, when_silent) in [
             (r#"cluster="eu""#, true, true, true),
             (r#"cluster=~"eu""#, true, true, true),
             (r#"cluster=~"(eu|moved)""#, true, true, false),
-            (r#"cluster=~"eu|asia""#, true, false, false),
+            (r#"cluster=~"eu|edge""#, true, false, false),
+            (r#"cluster=~"eu|asia""#, false, false, false),
+            (r#"cluster=~"e[uv]""#, true, false, false),
             (r#"cluster=~"e.*""#, true, false, false),
             (r#"cluster!="us""#, true, false, false),
             (r#"cluster="moved""#, true, true, false),
@@ -289,10 +311,14 @@ mod tests {
         ] {
             let expr = promql::parse(&format!("up{{{selector}}}")).expect("a selector");
             let matchers: Vec<Matcher> = expr.selectors().flatten().cloned().collect();
-            let found =
-                (asks_for_others(&matchers, &announced, &all), names_other_cluster(&matchers, &silent, &all));
+            let found = (
+                asks_for_others(&matchers, &announced, &all, Some(&spokes)),
+                names_other_cluster(&matchers, &silent, &all),
+            );
             assert_eq!(found, (when_announced, when_silent), "{selector}");
-            assert_eq!(asks_for_others(&matchers, &assumed, &all), when_assumed, "{selector}");
+            assert_eq!(asks_for_others(&matchers, &assumed, &all, Some(&spokes)), when_assumed, "{selector}");
         }
+        let matchers = [Matcher::new(MatchOp::Regex, "cluster", "eu|asia").expect("compiles")];
+        assert!(asks_for_others(&matchers, &announced, &all, None), "the querier above may know asia");
     }
 }
