@@ -126,6 +126,15 @@ impl KnownCluster {
         self.external.get("cluster").unwrap_or(&self.name)
     }
 
+    /// Returns the title in quotes. The cluster that it continues has the same title, so the time of the takeover is added.
+    pub(crate) fn quote_title(&self) -> String {
+        let title = quote(self.title());
+        match self.since_ms.and_then(|since_ms| jiff::Timestamp::from_millisecond(since_ms.0).ok()) {
+            Some(since) => format!("{title} (since {since})"),
+            None => title,
+        }
+    }
+
     /// Returns whether the cluster has series for a selector.
     pub(crate) fn prospect(&self, wanted: &Selection) -> Prospect {
         if self.times().intersect(&wanted.range).is_empty() {
@@ -458,5 +467,12 @@ mod tests {
             let earlier = wire::Cluster { reports_takeover: false, ..wire::Cluster::from(&sent) };
             assert_eq!(KnownCluster::from(earlier).is_takeover_unknown, expected, "{sent:?}");
         }
+    }
+
+    #[test]
+    fn messages_tell_a_successor_from_the_cluster_that_it_continues() {
+        let old = KnownCluster { name: "us".to_owned(), ..KnownCluster::default() };
+        let new = KnownCluster { since_ms: Some(TimestampMs(1000)), ..old.clone() };
+        assert_eq!([old.quote_title(), new.quote_title()], ["\"us\"", "\"us\" (since 1970-01-01T00:00:01Z)"]);
     }
 }

@@ -167,7 +167,7 @@ impl RemoteQuerier {
             (EntryHealth::Away { reason }, _) => Some(self.unreachable(reason)),
             (EntryHealth::Live, [known]) if self.options.completeness == Completeness::Partial => {
                 let text =
-                    format!("cluster {}: it cannot be reached: {}", quote(known.title()), known.absence()?);
+                    format!("cluster {}: it cannot be reached: {}", known.quote_title(), known.absence()?);
                 Some(self.error(ErrorKind::Unavailable, &text))
             }
             _ => None,
@@ -204,7 +204,7 @@ impl RemoteQuerier {
         let is_live = matches!(self.status.health, EntryHealth::Live);
         let behind = self.clusters.iter().filter(move |known| is_live && !known.is_announced_by_member());
         behind.filter_map(|known| {
-            Some((known, format!("cluster {}: {}", quote(known.title()), known.problem()?)))
+            Some((known, format!("cluster {}: {}", known.quote_title(), known.problem()?)))
         })
     }
 

@@ -126,7 +126,9 @@ pub(crate) fn group_alike<'a>(
 
 /// Returns what is wrong with a group of [`group_alike`], and what helps.
 pub(crate) fn describe_alike(entries: &[&str]) -> String {
-    let names = entries.iter().map(|entry| quote(entry)).collect::<Vec<_>>().join(" and ");
+    let mut names: Vec<String> = entries.iter().map(|entry| quote(entry)).collect();
+    names.dedup();
+    let names = if let [hub] = names.as_slice() { format!("behind {hub}") } else { names.join(" and ") };
     format!(
         "clusters {names} have the same external labels, so their series are merged as replicas: give each cluster a label \
          of its own in global.external_labels, or set mirror_of or since for one of them"
@@ -270,5 +272,6 @@ mod tests {
         let warnings = alike_warnings(["a", "b", "c"].into_iter().zip(&clusters));
         assert_eq!(warnings.len(), 1);
         assert!(warnings[0].starts_with("clusters \"a\" and \"c\" have the same"), "{warnings:?}");
+        assert!(describe_alike(&["hub", "hub"]).starts_with("clusters behind \"hub\" have the same"));
     }
 }
