@@ -58,6 +58,10 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// A round trip that takes longer is not measured, so that silence is noticed in time.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 
+/// How long the reason for an absence stays before another one may replace it. One fault often has several wordings, and each
+/// change ends the cached partial results.
+const REASON_HOLD: Duration = Duration::from_secs(30);
+
 /// The reason of an entry that stands for an empty file.
 const UNKNOWN_LIST: &str = "this file is empty, so its clusters are unknown: list them, or write [] for none";
 
@@ -102,6 +106,8 @@ pub(crate) struct WatchedStatus {
     pub(crate) thanos_sources: Arc<[String]>,
     /// When its last message arrived.
     pub(crate) heard_at: Option<Instant>,
+    /// When the reason in `health` was set.
+    pub(crate) reason_set_at: Option<Instant>,
     /// The round-trip time of an empty request.
     pub(crate) round_trip: Option<Duration>,
     /// Whether its addresses have been compared.
@@ -137,6 +143,16 @@ impl WatchedStatus {
             return Err(WatchError::Incomplete);
         }
         Ok(())
+    }
+
+    /// Records a round in which no querier answered.
+    fn record_absence(&mut self, reason: &str, now: Instant) {
+        let is_held = self.reason_set_at.is_some_and(|set_at| now < set_at + REASON_HOLD);
+        if matches!(&self.health, EntryHealth::Away { reason: shown } if is_held || **shown == *reason) {
+            return;
+        }
+        self.health = EntryHealth::Away { reason: reason.into() };
+        self.reason_set_at = Some(now);
     }
 
     /// Returns whether the first check of the entry has ended: its addresses were surveyed, or it was found to be away.
@@ -409,7 +425,7 @@ impl EntryFollower {
             if is_news {
                 warn!(cluster = self.config.name, error = reason, "remote cluster unreachable");
             }
-            status.health = EntryHealth::Away { reason: reason.into() };
+            status.record_absence(reason, Instant::now());
             is_news
         });
     }
@@ -568,6 +584,22 @@ mod tests {
         ] {
             let announcement = Announcement { clusters, is_complete, ..Announcement::default() };
             assert_eq!(status.check_complete(&announcement).is_ok(), is_accepted, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_reason_for_an_absence_changes_rarely() {
+        let start = Instant::now();
+        let mut status = WatchedStatus::default();
+        for (seconds, reason, shown) in [
+            (0, "reset", "reset"),
+            (1, "hung up", "reset"),
+            (40, "reset", "reset"),
+            (41, "refused", "refused"),
+            (42, "reset", "refused"),
+        ] {
+            status.record_absence(reason, start + Duration::from_secs(seconds));
+            assert_eq!(status.health.absence().as_deref(), Some(shown), "after {seconds} s");
         }
     }
 }
