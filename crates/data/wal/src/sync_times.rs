@@ -10,6 +10,11 @@ use tokio::time::Instant;
 const SYNCS_KEPT: usize = 5;
 /// Older syncs say nothing about the disk now.
 const SYNC_AGE_MAX: Duration = Duration::from_secs(60);
+/// A wait of this length is a stall, and is not left to the median: at that pace, the median takes a minute to show it. Other
+/// nodes call a disk hung from the same time on.
+const STALL_MIN: Duration = Duration::from_secs(10);
+/// How long a stall counts on an idle disk, where no faster sync shows that it is over.
+const STALL_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The times of the last syncs, each with its write.
 #[derive(Default)]
@@ -21,6 +26,8 @@ struct RecentSyncs {
     busy_since: Option<Instant>,
     /// When each sync ended, and how long it took.
     finished: VecDeque<(Instant, Duration)>,
+    /// When the last stall ended, and how long it took; `None` once a faster sync has followed it.
+    stall: Option<(Instant, Duration)>,
 }
 
 impl SyncTimes {
@@ -37,12 +44,20 @@ impl SyncTimes {
         if recent.finished.len() == SYNCS_KEPT {
             recent.finished.pop_front();
         }
-        recent.finished.push_back((now, now - began));
+        let time = now - began;
+        recent.finished.push_back((now, time));
+        recent.stall = (time >= STALL_MIN).then_some((now, time));
     }
 
     /// Notes that the writer waits for commands.
     pub(crate) fn rest(&self) {
-        self.0.lock().busy_since = None;
+        let mut recent = self.0.lock();
+        let Some(began) = recent.busy_since.take() else { return };
+        // The writer also waits for the disk after the sync of a batch, such as for that of the mark.
+        let time = began.elapsed();
+        if time >= STALL_MIN {
+            recent.stall = Some((Instant::now(), time));
+        }
     }
 
     pub(crate) fn current(&self) -> Duration {
@@ -51,7 +66,8 @@ impl SyncTimes {
         let mut times: Vec<Duration> = young.map(|(_, time)| *time).collect();
         times.sort_unstable();
         let median = times.get(times.len().saturating_sub(1) / 2).copied();
-        median.max(recent.busy_since.map(|since| since.elapsed())).unwrap_or_default()
+        let stall = recent.stall.filter(|(ended, _)| ended.elapsed() < STALL_AGE_MAX).map(|(_, time)| time);
+        median.max(stall).max(recent.busy_since.map(|since| since.elapsed())).unwrap_or_default()
     }
 }
 
@@ -74,5 +90,28 @@ mod tests {
         times.begin();
         tokio::time::advance(Duration::from_secs(7)).await;
         assert_eq!(times.current(), Duration::from_secs(7));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_counts_until_a_faster_sync_or_an_idle_time() {
+        let times = SyncTimes::default();
+        for (sync_ms, mark_ms, expected_ms) in [
+            (2, 0, 2),
+            (2, 0, 2),
+            (2, 0, 2),
+            (12_000, 0, 12_000),
+            (2, 0, 2),
+            (2, 15_000, 15_000),
+            (11_000, 2, 11_000),
+        ] {
+            times.begin();
+            tokio::time::advance(Duration::from_millis(sync_ms)).await;
+            times.synced();
+            tokio::time::advance(Duration::from_millis(mark_ms)).await;
+            times.rest();
+            assert_eq!(times.current().as_millis(), expected_ms);
+        }
+        tokio::time::advance(STALL_AGE_MAX).await;
+        assert_eq!(times.current().as_millis(), 2);
     }
 }

@@ -305,7 +305,8 @@ impl Wal {
     }
 
     /// Returns how long the disk takes to make a batch durable: the median of the last few, or as long as the writer has been
-    /// waiting for it now. Zero if nothing was synced for a minute.
+    /// waiting for it now. A wait of ten seconds or more counts until a faster sync, for at most half a minute after its end.
+    /// Zero if nothing was synced for a minute.
     pub fn sync_time(&self) -> Duration {
         self.stats.sync_times.current()
     }
