@@ -173,6 +173,21 @@ impl DataNodes {
         F: Fn(StoreClient<Channel>, Scope) -> Fut + Sync,
         Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
+        Ok(PartResponses::concat(Box::pin(self.read_blocks_and_heads(options, plan, call)).await?))
+    }
+
+    /// Like [`Self::read_plan`], but returns the responses of the blocks apart from those of the heads, in that order.
+    pub(crate) async fn read_blocks_and_heads<T, F, Fut>(
+        &self,
+        options: ViewOptions<'_>,
+        plan: &ReadPlan,
+        call: F,
+    ) -> Result<[PartResponses<T>; 2], StorageError>
+    where
+        T: Send,
+        F: Fn(StoreClient<Channel>, Scope) -> Fut + Sync,
+        Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
+    {
         let partial = options.partial;
         // Ingesters of earlier releases take one shard in a request.
         let may_group_shards = self.session.state().level >= ClusterLevel::CALLS_BY_NODE;
@@ -182,11 +197,11 @@ impl DataNodes {
         let heads = groups.iter().map(|group| self.read_heads(options, group, &call));
         let blocks = async { allow_missing(self.read_blocks(options, &plan.blocks, &call).await, partial) };
         let (blocks, heads) = futures::future::try_join(blocks, try_join_all(heads)).await?;
-        let responses = PartResponses::concat(std::iter::once(blocks).chain(heads));
-        if !responses.warnings.is_empty() {
+        let heads = PartResponses::concat(heads);
+        if !blocks.warnings.is_empty() || !heads.warnings.is_empty() {
             self.metrics.partial.inc();
         }
-        Ok(responses)
+        Ok([blocks, heads])
     }
 
     /// Waits until this process knows a newer state than `version`; gives up after a while.

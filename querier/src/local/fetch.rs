@@ -54,14 +54,13 @@ impl ClusterView {
         Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
         let heads_only = kept::without_blocks(self, plan, range);
-        let mut response =
-            self.data_nodes.read_plan(self.options(), heads_only.as_ref().unwrap_or(plan), &call).await;
+        let mut response = self.read_with_fallback(heads_only.as_ref().unwrap_or(plan), range, &call).await;
         if heads_only.is_some() && response.as_ref().is_err_and(|error| error.kind == ErrorKind::Conflict) {
             // The heads may only have kept less than expected, so the blocks are tried before the query is restarted.
             for head in &plan.heads {
                 self.data_nodes.replicas.forget_head_start(head.shard);
             }
-            response = self.data_nodes.read_plan(self.options(), plan, &call).await;
+            response = self.read_with_fallback(plan, range, &call).await;
         } else if let Some(heads_only) = &heads_only
             && response.as_ref().is_ok_and(|response| !response.warnings.is_empty())
         {
@@ -73,6 +72,34 @@ impl ClusterView {
             response = blocks.and_then(|blocks| Ok(PartResponses::concat([blocks, response?])));
         }
         self.check_response(response).await
+    }
+
+    /// Reads the heads and blocks of a plan. If a partial response lacks the blocks, the heads are read once more, with what they
+    /// have kept of them within `range`.
+    async fn read_with_fallback<T, F, Fut>(
+        &self,
+        plan: &ReadPlan,
+        range: TimeRange,
+        call: &F,
+    ) -> Result<PartResponses<T>, StorageError>
+    where
+        T: Send + 'static,
+        F: Fn(StoreClient<Channel>, wire::Scope) -> Fut + Sync,
+        Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
+    {
+        let [blocks, mut heads] =
+            Box::pin(self.data_nodes.read_blocks_and_heads(self.options(), plan, call)).await?;
+        if !blocks.warnings.is_empty()
+            && let Some(longer) = kept::in_place_of_blocks(self, plan, range)
+        {
+            // Blocks are missing all together, and this response replaces the first one, so no sample comes twice. If it fails,
+            // the first one stands, with the warning about the blocks.
+            match Box::pin(self.data_nodes.read_blocks_and_heads(self.options(), &longer, call)).await {
+                Ok([_, response]) => heads = response,
+                Err(error) => tracing::debug!(%error, "cannot read what heads have kept of missing blocks"),
+            }
+        }
+        Ok(PartResponses::concat([blocks, heads]))
     }
 
     /// Returns how many series a select may match.
@@ -120,9 +147,10 @@ impl ClusterView {
         };
         let PartResponses { parts, mut warnings } = match coarse {
             None => self.read_preferring_heads(&plan, request.range, call).await?,
-            // Heads have no downsampled intervals, so they cannot stand in for these blocks.
-            Some(_) => {
-                self.check_response(self.data_nodes.read_plan(self.options(), &plan, call).await).await?
+            // Heads have no downsampled intervals, so they can stand in for these blocks only after the last one.
+            Some(intervals) => {
+                let after = TimeRange::new(request.range.start.max(intervals.until_ms), request.range.end);
+                self.check_response(self.read_with_fallback(&plan, after, &call).await).await?
             }
         };
         warnings.extend(plan_warnings);

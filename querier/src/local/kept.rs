@@ -1,4 +1,5 @@
-//! The end of a published window, which heads keep beside its block. A query that needs nothing older reads the head alone.
+//! The end of a published window, which heads keep beside its block. A query that needs nothing older reads the head alone,
+//! and a partial response that lacks the block takes that much from the head.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,7 @@ use model::{BlockMeta, ShardId, TimeRange, TimestampMs};
 
 use super::families::families;
 use super::view::ClusterView;
-use crate::data_nodes::plan::{HeadScope, ReadPlan};
+use crate::data_nodes::plan::{HeadScope, ReadPlan, head_scope};
 
 /// Which heads kept the end of the window that was published last.
 pub(crate) struct KeptSamples {
@@ -65,4 +66,25 @@ pub(crate) fn without_blocks(view: &ClusterView, plan: &ReadPlan, range: TimeRan
     }
     let blocks = plan.blocks.iter().copied().filter(|block| !covered.contains(&block.shard)).collect();
     (!covered.is_empty()).then_some(ReadPlan { heads, blocks })
+}
+
+/// Returns the heads of a plan whose blocks cannot be read, with what they have kept of those blocks within `range`. `None` if
+/// they have kept nothing of it.
+pub(crate) fn in_place_of_blocks(view: &ClusterView, plan: &ReadPlan, range: TimeRange) -> Option<ReadPlan> {
+    let kept_ms = view.state.settings.as_ref()?.kept_after_publishing_ms();
+    let shards: BTreeSet<ShardId> = plan.blocks.iter().map(|block| block.shard).collect();
+    let mut heads: BTreeMap<ShardId, HeadScope> = plan.heads.iter().map(|head| (head.shard, *head)).collect();
+    let mut has_kept = false;
+    for shard in shards {
+        let head = head_scope(&view.state, shard);
+        // A head that has not said yet what it holds is asked anyway. It refuses if it holds less.
+        let held_ms = view.data_nodes.replicas.held_from_ms(shard).unwrap_or(TimestampMs::MIN);
+        let retired_ms = view.state.catalogue.retired_until_ms(shard);
+        let from_ms = head.from_ms.saturating_sub(kept_ms).max(held_ms).max(retired_ms).max(range.start);
+        if from_ms < head.from_ms && from_ms <= range.end {
+            heads.insert(shard, HeadScope { from_ms, ..head });
+            has_kept = true;
+        }
+    }
+    has_kept.then(|| ReadPlan { heads: heads.into_values().collect(), blocks: Vec::new() })
 }

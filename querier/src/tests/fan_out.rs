@@ -262,6 +262,26 @@ async fn a_partial_response_has_what_heads_keep_and_else_what_blocks_hold() {
 }
 
 #[tokio::test]
+async fn a_partial_response_that_lacks_a_block_has_what_heads_kept_of_it() {
+    // The head keeps the block's time from 50 s on, and both windows begin earlier.
+    for (dropped_until_ms, time, expected) in
+        [(0, 110, "6"), (0, 95, "3"), (100_000, 110, "4"), (100_000, 95, "1")]
+    {
+        for pushdown in [true, false] {
+            let (cluster, ingester, gateway) = two_shards(&[], impatient()).await;
+            ingester.shards.lock().get_mut(&1).expect("it has shard 1").dropped_until_ms =
+                Some(dropped_until_ms);
+            *gateway.down.lock() = Some(Status::unavailable("the bucket does not answer"));
+            let query = "query?query=sum(count_over_time(up[90s]))&partial_response=true";
+            let path = format!("{query}&time={time}&pushdown={pushdown}");
+            let (_, body) = cluster.fetch(&path).await;
+            assert_eq!(body["data"]["result"][0]["value"], json!([time, expected]), "{path}: {body}");
+            assert!(body["warnings"].to_string().contains("blocks cannot be read"), "{path}: {body}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn limits_are_named() {
     let with = |change: fn(&mut EngineConfig)| {
         let mut config = EngineConfig::default();
