@@ -34,7 +34,7 @@ use records::FitnessRecords;
 /// The time from one round of probes to the next. It includes the round, or a far node would be noticed that much later.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A sync or a round trip is slow from this time on. Cloud disks and links between zones take a few milliseconds.
-const SLOW: Duration = Duration::from_millis(150);
+pub const SLOW: Duration = Duration::from_millis(150);
 
 /// What this node knows of its own health and of that of its peers.
 #[derive(Default)]

@@ -61,6 +61,7 @@ pub use bucket::{bootstrap, content as bucket_content};
 pub use config::{IngesterConfig, LogConfig};
 pub use data_dir::{DataDir, NodeIdentity};
 pub use error::IngesterError;
+pub use health::SLOW as SLOW_SYNC;
 pub use pushes::PushConfig;
 pub use role::IngesterRole;
 pub use settings::SettingsRequest;

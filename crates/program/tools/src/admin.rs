@@ -107,6 +107,27 @@ fn plan_transfer(
     Err(FatalError::failed(format!("{} cannot lead shard {shard}: {obstacle}", target.name)))
 }
 
+/// Returns why the leader of a shard would not hand it to `target` now, if slow or hung disks are the cause.
+fn find_disk_obstacle(status: &ClusterStatus, shard: ShardId, target: NodeId) -> Option<String> {
+    let replicas = &status.shards.iter().find(|known| known.shard == shard.0)?.replicas;
+    if tables::leader(replicas).is_some_and(|leader| leader.node == target.0) {
+        return None;
+    }
+    let find_slow_sync = |node: u64| {
+        let health = status.members.iter().find(|member| member.node == node)?.health.as_ref()?;
+        // An ingester reports a problem only once it has lasted, so a single long sync is no obstacle.
+        (health.fsync >= ::ingester::SLOW_SYNC && !health.problems.is_empty()).then_some(health.fsync)
+    };
+    let voters = || replicas.iter().filter(|replica| !replica.leaving);
+    let fast = voters().filter(|replica| replica.live && find_slow_sync(replica.node).is_none()).count();
+    if fast * 2 <= voters().count() {
+        return Some(
+            "leaders stay where they are while most replicas have slow disks or are down".to_owned(),
+        );
+    }
+    find_slow_sync(target.0).map(|time| format!("its disk takes {} ms for an fsync", time.as_millis()))
+}
+
 struct AdminClient<'a> {
     contact: ClusterContact,
     cluster: &'a ClusterAddressFlags,
@@ -140,6 +161,7 @@ impl AdminClient<'_> {
 
     async fn transfer(&self, flags: &LeadFlags, out: &mut dyn Write) -> Result<(), EarlyStop> {
         let shard = ShardId(flags.shard);
+        self.check_transfer(shard, &flags.node).await?;
         let deadline = Instant::now() + LEAD_TIMEOUT;
         let mut given_away = BTreeSet::new();
         let (target, state, is_done) = loop {
@@ -173,10 +195,24 @@ impl AdminClient<'_> {
             return Ok(());
         }
         let text = format!(
-            "{} is preferred as leader of shard {shard} and does not lead yet: see norn admin lag, and norn top for slow disks",
+            "{} does not lead shard {shard} yet. It stays the preferred leader, so the transfer is still due: \
+             see norn admin lag, and norn top for slow disks and links",
             flags.node
         );
         Err(FatalError::failed(text).into())
+    }
+
+    /// Refuses a transfer that cannot happen now, before it changes a preference that would take effect much later.
+    async fn check_transfer(&self, shard: ShardId, node: &str) -> Result<(), FatalError> {
+        let state = self.contact.state().await?;
+        let target = ingester(&state, node)?;
+        plan_transfer(&state, shard, target)?;
+        let status = querier::cluster_status(&state, &self.contact.connector).await;
+        let Some(obstacle) = find_disk_obstacle(&status, shard, target.node) else { return Ok(()) };
+        Err(FatalError::failed(format!(
+            "{} cannot lead shard {shard} now: {obstacle}; see norn top",
+            target.name
+        )))
     }
 
     async fn is_leader(&self, state: &ControlState, shard: ShardId, node: NodeId) -> bool {
@@ -294,4 +330,44 @@ fn ingester<'a>(state: &'a ControlState, given: &str) -> Result<&'a ClusterMembe
         let names: Vec<&str> = ingesters().map(|member| member.name.as_str()).collect();
         FatalError::usage(format!("there is no ingester {given:?}: one of {}", names.join(", ")))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use api::{IngesterHealth, MemberStatus, RaftStatus, ReplicaStatus, ShardStatus};
+
+    use super::*;
+
+    /// Returns a cluster in which node 1 leads the shard, and the disks of nodes 1 to 3 have taken these times for a while.
+    fn create_status(syncs_ms: [u64; 3]) -> ClusterStatus {
+        let mut members = Vec::new();
+        let mut replicas = Vec::new();
+        for (node, sync_ms) in (1..).zip(syncs_ms) {
+            let fsync = Duration::from_millis(sync_ms);
+            let problems = if fsync >= ::ingester::SLOW_SYNC { vec!["slow".to_owned()] } else { Vec::new() };
+            let health = Some(IngesterHealth { fsync, problems, ..Default::default() });
+            members.push(MemberStatus { node, health, ..Default::default() });
+            let state = if node == 1 { "leader" } else { "follower" };
+            let raft = Some(RaftStatus { state: state.to_owned(), leader: 1, ..Default::default() });
+            replicas.push(ReplicaStatus { node, live: true, raft, ..Default::default() });
+        }
+        let shards = vec![ShardStatus { shard: 1, replicas, ..Default::default() }];
+        ClusterStatus { members, shards, ..Default::default() }
+    }
+
+    #[test]
+    fn a_transfer_is_refused_where_slow_disks_would_delay_it() {
+        let most = Some("leaders stay where they are while most replicas have slow disks or are down");
+        for (syncs_ms, target, expected) in [
+            ([2, 2, 2], 2, None),
+            ([2, 2, 800], 2, None),
+            ([2, 14_000, 2], 2, Some("its disk takes 14000 ms for an fsync")),
+            ([800, 2, 800], 2, most),
+            ([800, 800, 800], 2, most),
+            ([800, 800, 800], 1, None),
+        ] {
+            let obstacle = find_disk_obstacle(&create_status(syncs_ms), ShardId(1), NodeId(target));
+            assert_eq!(obstacle.as_deref(), expected, "{syncs_ms:?} to node {target}");
+        }
+    }
 }
