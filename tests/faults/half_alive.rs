@@ -77,6 +77,16 @@ async fn a_querier_leaves_a_replica_whose_disk_hangs_and_warns_without_a_majorit
     write(&hosts[QUERIER].http, "after", time_ms).await;
     check_count(&api, "after", time_ms).await;
 
+    // The hung replica never learns of this death, so a command that is given only its address must ask another ingester.
+    cluster.kill(GATEWAY);
+    let address = format!("--cluster.address={}", hosts[hung].grpc);
+    until("a command that knows of the dead gateway", async || {
+        let members = cluster.command(&["admin", "members", address.as_str()]).await?;
+        let is_known = members.lines().any(|line| line.contains("gateway") && line.contains("dead"));
+        if is_known { Ok(()) } else { Err(members) }
+    })
+    .await;
+
     cluster.kill(other);
     until("a warning", async || {
         let response = api.json("/api/v1/query?query=count(after)&partial_response=true").await?;

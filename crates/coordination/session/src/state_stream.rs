@@ -17,6 +17,7 @@ pub struct StateStream {
     /// An event that has arrived, or the end of the stream, before [`StateStream::receive`] takes it.
     arrived: Option<Result<WatchEvent, Status>>,
     silence_max: Duration,
+    is_snapshot_stale: bool,
 }
 
 /// What an ingester sends.
@@ -91,7 +92,14 @@ impl StateStream {
             events: response.map_err(StateStreamError::Broken)?.into_inner(),
             arrived: None,
             silence_max,
+            is_snapshot_stale: false,
         })
+    }
+
+    /// Returns whether the ingester had not been up to date for a while when it sent the last snapshot. Releases before 0.8.0 never
+    /// say so.
+    pub fn is_snapshot_stale(&self) -> bool {
+        self.is_snapshot_stale
     }
 
     /// Waits until the next update begins to arrive, or the stream ends. Cancel-safe.
@@ -133,6 +141,7 @@ impl StateStream {
                     return Ok(StateUpdate::Snapshot(Box::new(ControlState::decode(&summary)?)));
                 }
                 Some(Event::Snapshot(last)) => {
+                    self.is_snapshot_stale = next.is_stale;
                     snapshot.extend_from_slice(&last);
                     // It may take seconds, and a session's heartbeats run in the same task.
                     let state =

@@ -1,11 +1,15 @@
 //! The client by which commands that run no role read and change a cluster's control state.
 
+use std::collections::BTreeSet;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRole};
 use discovery::Config;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use proto::connect::{CallCredentials, Connector};
 use server::fatal::FatalError;
 use server::first_contact::FirstContact;
@@ -17,6 +21,8 @@ use crate::cli::ClusterAddressFlags;
 
 /// How long an ingester may be silent while it sends the control state.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long other ingesters may take to replace a stale control state. Without a majority, the dead ones use all of it.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where commands look when nothing names a cluster: at an ingester's default address, then at those of `norn cluster`.
 const USUAL_ADDRESSES: [&[&str]; 2] =
@@ -32,6 +38,15 @@ pub(crate) struct ClusterContact {
     pub(crate) connector: Connector,
     client: ControlClient,
     first_contact: FirstContact,
+    /// Whether the user has been told that the control state may be old. Some commands ask for it in a loop.
+    has_warned: AtomicBool,
+}
+
+/// The control state as one ingester has it.
+struct StateCopy {
+    state: ControlState,
+    /// Whether that ingester has not been up to date for a while, as when its disk hangs or it is cut off.
+    is_stale: bool,
 }
 
 /// Why no ingester returned the control state.
@@ -47,7 +62,13 @@ impl ClusterContact {
     pub(crate) fn new(addresses: Vec<String>, credentials: CallCredentials) -> Self {
         let connector = Connector::new(credentials);
         let client = ControlClient::new(connector.clone(), addresses.clone());
-        Self { addresses, connector, client, first_contact: FirstContact::default() }
+        Self {
+            addresses,
+            connector,
+            client,
+            first_contact: FirstContact::default(),
+            has_warned: AtomicBool::new(false),
+        }
     }
 
     /// Returns the cluster that the flags name.
@@ -60,34 +81,43 @@ impl ClusterContact {
         Ok(Self::new(find_addresses(&cluster.addresses, &config), credentials))
     }
 
-    /// Returns the control state of the first ingester that answers. The first call retries for a limited time.
+    /// Returns the control state of the first ingester that answers, or of another one if that is not up to date. If none is, it
+    /// warns on standard error. The first call retries for a limited time.
     ///
     /// # Errors
     /// One line that says what each of them answered.
     pub(crate) async fn state(&self) -> Result<ControlState, FatalError> {
-        let state =
+        let copy =
             self.first_contact.call(|| self.ask_all(), |error| matches!(error, ContactError::Unreachable(_)));
-        state.await.map_err(FatalError::failed)
+        let copy = copy.await.map_err(FatalError::failed)?;
+        if copy.is_stale && !self.has_warned.swap(true, Ordering::Relaxed) {
+            eprintln!(
+                "warning: no ingester that answers is up to date with the control group, so what this command \
+                 knows of members, replicas and blocks may be old"
+            );
+        }
+        Ok(copy.state)
     }
 
     /// Returns the control state if an ingester answers at the first attempt.
     pub(crate) async fn state_if_running(&self) -> Option<ControlState> {
-        self.ask_all().await.ok()
+        self.ask_all().await.ok().map(|copy| copy.state)
     }
 
     /// Returns the newest control state that an ingester sends in time. All are asked at once, since a dead machine is silent.
     pub(crate) async fn newest_state(&self, timeout: Duration) -> Option<ControlState> {
         let calls = self.addresses.iter().map(|address| tokio::time::timeout(timeout, self.ask(address)));
         let responses = futures::future::join_all(calls).await;
-        responses.into_iter().flatten().flatten().max_by_key(|state| state.version)
+        responses.into_iter().flatten().flatten().map(|copy| copy.state).max_by_key(|state| state.version)
     }
 
-    async fn ask_all(&self) -> Result<ControlState, ContactError> {
+    async fn ask_all(&self) -> Result<StateCopy, ContactError> {
         let mut reasons = Vec::new();
         let mut refusal = None;
         for address in &self.addresses {
             match self.ask(address).await {
-                Ok(state) => return Ok(state),
+                Ok(copy) if copy.is_stale => return Ok(self.replace_stale(copy, address).await),
+                Ok(copy) => return Ok(copy),
                 Err(status) => {
                     if status.code() == Code::Unauthenticated {
                         refusal = Some(format!("{address} refused the command ({})", status.message()));
@@ -99,15 +129,47 @@ impl ClusterContact {
         Err(refusal.map_or_else(|| ContactError::Unreachable(reasons.join("; ")), ContactError::Refused))
     }
 
-    async fn ask(&self, address: &str) -> Result<ControlState, Status> {
+    /// Asks the other given ingesters and the voters of the control group, all at once. Returns the first copy that is up to date,
+    /// or else the newest one.
+    async fn replace_stale(&self, mut newest: StateCopy, source: &str) -> StateCopy {
+        let mut addresses: BTreeSet<String> = self.addresses.iter().cloned().collect();
+        for voter in newest.state.control.known_voters() {
+            addresses.extend(newest.state.grpc_address(*voter).map(str::to_owned));
+        }
+        addresses.remove(source);
+        let mut calls = FuturesUnordered::new();
+        for address in &addresses {
+            calls.push(tokio::time::timeout(REPLACEMENT_TIMEOUT, self.ask(address)));
+        }
+        while let Some(response) = calls.next().await {
+            let Ok(Ok(copy)) = response else { continue };
+            // An address in an old state may belong to another cluster by now.
+            if cluster_uuid(&copy.state) != cluster_uuid(&newest.state) {
+                continue;
+            }
+            if !copy.is_stale {
+                return copy;
+            }
+            if copy.state.version > newest.state.version {
+                newest = copy;
+            }
+        }
+        newest
+    }
+
+    async fn ask(&self, address: &str) -> Result<StateCopy, Status> {
         let channel = self
             .connector
             .channel(address)
             .map_err(|error| Status::invalid_argument(service::chain(&error)))?;
-        let first = async { StateStream::open(channel.clone(), 0, RESPONSE_TIMEOUT).await?.receive().await };
-        let state = match first.await {
-            Ok(StateUpdate::Snapshot(state)) => *state,
-            Ok(_) => ControlState::default(),
+        let first = async {
+            let mut stream = StateStream::open(channel.clone(), 0, RESPONSE_TIMEOUT).await?;
+            let update = stream.receive().await?;
+            Ok::<_, StateStreamError>((update, stream.is_snapshot_stale()))
+        };
+        let (state, is_stale) = match first.await {
+            Ok((StateUpdate::Snapshot(state), is_stale)) => (*state, is_stale),
+            Ok(_) => (ControlState::default(), false),
             Err(StateStreamError::Broken(status) | StateStreamError::Incomplete(status)) => {
                 return Err(status);
             }
@@ -125,7 +187,7 @@ impl ClusterContact {
         for member in members.filter(|member| !member.grpc_address.contains(':')) {
             self.connector.redirect(&member.grpc_address, channel.clone());
         }
-        Ok(state)
+        Ok(StateCopy { state, is_stale })
     }
 
     /// Holds the cluster's level, or has it raised as soon as all members read a higher one.
@@ -147,6 +209,10 @@ impl ClusterContact {
     ) -> Result<ControlResponse, FatalError> {
         self.client.propose(state, command).await.map_err(|error| FatalError::failed(service::chain(&error)))
     }
+}
+
+fn cluster_uuid(state: &ControlState) -> Option<&str> {
+    state.settings.as_ref().map(|settings| settings.uuid.as_str())
 }
 
 /// Reads the configuration of the cluster that a command means: the given file, that of the environment, or that of a local cluster.

@@ -128,7 +128,7 @@ impl Watcher {
                 () = self.shared.group.ticks().next(CHECK_INTERVAL) => {}
                 () = self.events.closed() => return None,
             }
-            let is_stale = self.shared.group.staleness().is_none_or(|age| age > STALENESS_MAX);
+            let is_stale = self.is_stale();
             if is_stale || sent_at.elapsed() >= KEEPALIVE {
                 self.events.send(Ok(WatchEvent { version, event: None, is_stale })).await.ok()?;
                 sent_at = Instant::now();
@@ -184,6 +184,12 @@ impl Watcher {
     }
 
     async fn send(&self, version: u64, event: Event) -> Option<()> {
-        self.events.send(Ok(WatchEvent { version, event: Some(event), is_stale: false })).await.ok()
+        // A command-line tool reads the snapshot alone, and does not wait for a keepalive.
+        let is_stale = matches!(event, Event::Snapshot(_)) && self.is_stale();
+        self.events.send(Ok(WatchEvent { version, event: Some(event), is_stale })).await.ok()
+    }
+
+    fn is_stale(&self) -> bool {
+        self.shared.group.staleness().is_none_or(|age| age > STALENESS_MAX)
     }
 }
