@@ -93,9 +93,10 @@ impl RedundancyWatch {
                 surveys = RecentSurveys::default();
             } else if Instant::now() >= next_survey {
                 next_survey = Instant::now() + SURVEY_INTERVAL;
+                let before = self.control.feed.state();
                 let survey = survey_replicas(&self.session, self.list_live_ingesters());
                 let Some(survey) = shutdown.run_until_cancelled(survey).await else { return Ok(()) };
-                surveys.push(survey);
+                surveys.push(&before, survey);
             }
             self.hung_disks.store(Arc::new(surveys.newest().list_hung_disks()));
             let waits = self.control.placement_waits();

@@ -1,6 +1,6 @@
 //! Distinguishes replicas and shards that are stuck from those that are catching up or electing a leader. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::redundancy::list_names;
@@ -17,6 +17,9 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(60);
 pub(super) struct RecentSurveys {
     newest: ReplicaSurvey,
     previous: ReplicaSurvey,
+    /// The voters of each group when those surveys began.
+    newest_voters: BTreeSet<(GroupName, NodeId)>,
+    previous_voters: BTreeSet<(GroupName, NodeId)>,
 }
 
 /// Since when each shard has had no leader.
@@ -24,8 +27,14 @@ pub(super) struct RecentSurveys {
 pub(super) struct StoppedShards(BTreeMap<GroupName, Instant>);
 
 impl RecentSurveys {
-    pub(super) fn push(&mut self, survey: ReplicaSurvey) {
+    /// Adds a survey, with the state from before it began.
+    pub(super) fn push(&mut self, state: &ControlState, survey: ReplicaSurvey) {
+        let mut voters = BTreeSet::new();
+        for (group, placement) in state.groups() {
+            voters.extend(placement.voters.iter().map(|node| (group, *node)));
+        }
         self.previous = std::mem::replace(&mut self.newest, survey);
+        self.previous_voters = std::mem::replace(&mut self.newest_voters, voters);
     }
 
     pub(super) fn newest(&self) -> &ReplicaSurvey {
@@ -40,7 +49,9 @@ impl RecentSurveys {
         node: NodeId,
     ) -> Option<ReplicaFault> {
         let fault = self.newest.find_own_fault(state, group, node)?;
-        let is_stuck = self.previous.find_fault(group, node).is_some()
+        // A survey from before the node got its vote finds no replica there, which is no fault.
+        let is_stuck = self.previous_voters.contains(&(group, node))
+            && self.previous.find_fault(group, node).is_some()
             && !self.newest.has_advanced(&self.previous, group, node);
         (fault == ReplicaFault::HungDisk || is_stuck).then_some(fault)
     }
@@ -138,10 +149,27 @@ mod tests {
             (CANDIDATE, CANDIDATE, Some(NotFollowing), "the leader does not reach it"),
             (unreadable, unreadable, Some(Stopped), "it cannot read an entry"),
         ] {
+            let state = create_state(&[]);
             let mut surveys = RecentSurveys::default();
-            surveys.push(create_survey([LEADER, FOLLOWER, previous]));
-            surveys.push(create_survey([LEADER, FOLLOWER, newest]));
-            assert_eq!(surveys.find_lasting_fault(&create_state(&[]), SHARD, NodeId(3)), expected, "{why}");
+            surveys.push(&state, create_survey([LEADER, FOLLOWER, previous]));
+            surveys.push(&state, create_survey([LEADER, FOLLOWER, newest]));
+            assert_eq!(surveys.find_lasting_fault(&state, SHARD, NodeId(3)), expected, "{why}");
+        }
+    }
+
+    #[test]
+    fn a_new_voter_is_not_judged_by_surveys_from_before_it_voted() {
+        let mut before = state();
+        report(&mut before, 0, &[1, 2]);
+        let after = create_state(&[]);
+        let mut surveys = RecentSurveys::default();
+        for (surveyed, expected) in
+            [(&before, None), (&before, None), (&after, None), (&after, Some(Stopped))]
+        {
+            let mut survey = create_survey([LEADER, FOLLOWER, None]);
+            survey.add(NodeId(3), &StatusResponse::default());
+            surveys.push(surveyed, survey);
+            assert_eq!(surveys.find_lasting_fault(&after, SHARD, NodeId(3)), expected);
         }
     }
 
