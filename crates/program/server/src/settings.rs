@@ -233,7 +233,7 @@ pub(crate) fn set_log_level(configured: Option<config::LogLevel>, usual: LogLeve
 }
 
 fn config_of_standalone(flags: &StandaloneFlags) -> Result<Config, FatalError> {
-    let config = flags.config_file.as_deref().map(read).transpose()?.unwrap_or_default();
+    let mut config = flags.config_file.as_deref().map(read).transpose()?.unwrap_or_default();
     if !config.norn.cluster.ingesters.is_empty() {
         return Err(FatalError::usage(
             "norn.cluster.ingesters: norn standalone is its own ingester: remove the key, or run norn ingester",
@@ -241,6 +241,17 @@ fn config_of_standalone(flags: &StandaloneFlags) -> Result<Config, FatalError> {
     }
     if flags.is_agent {
         crate::agent::check(&config).map_err(FatalError::usage)?;
+    }
+    let node = &config.norn.node;
+    for (is_set, key, flag) in [
+        (node.http_listen_address.is_some(), "node.http_listen_address", "web.listen-address"),
+        (node.grpc_listen_address.is_some(), "node.grpc_listen_address", "grpc.listen-address"),
+        (node.otlp_listen_address.is_some(), "node.otlp_listen_address", "otlp.listen-address"),
+        (config.norn.storage.path.is_some(), "storage.path", "data.dir"),
+    ] {
+        if is_set {
+            config.warnings.push(format!("norn.{key}: has no effect in norn standalone: use --{flag}"));
+        }
     }
     Ok(config)
 }

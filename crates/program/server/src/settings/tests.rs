@@ -60,6 +60,17 @@ fn flags_win_over_the_file_and_the_file_over_defaults() {
 }
 
 #[test]
+fn a_standalone_warns_of_keys_that_only_its_flags_set() {
+    let text = "norn:\n  node: {http_listen_address: '127.0.0.1:9091'}\n  storage: {path: elsewhere}\n";
+    let made = settings("norn standalone --config.file=FILE", text).expect("valid");
+    let expected = [
+        "norn.node.http_listen_address: has no effect in norn standalone: use --web.listen-address",
+        "norn.storage.path: has no effect in norn standalone: use --data.dir",
+    ];
+    assert_eq!(made.config.warnings, expected);
+}
+
+#[test]
 fn flags_are_shown_as_they_hold() {
     let file = "norn:\n  storage: {retention_time: 30d}\n";
     for (line, text, expected) in [
