@@ -80,9 +80,7 @@ impl StoppedShards {
         let shards = list_names(overdue.map(|(group, _)| group));
         let faults = lost.map(|lost| format!("; {}", lost.describe_faults())).unwrap_or_default();
         (!shards.is_empty()).then(|| {
-            format!(
-                "writes and queries have stopped: there has been no leader of {shards} for a minute{faults}"
-            )
+            format!("writes have stopped: there has been no leader of {shards} for a minute{faults}")
         })
     }
 }
@@ -207,9 +205,7 @@ mod tests {
         }
         assert_eq!(
             describe_at(111, &[1, 3]).as_deref(),
-            Some(
-                "writes and queries have stopped: there has been no leader of shard 1 for a minute; 1, 3 are down"
-            )
+            Some("writes have stopped: there has been no leader of shard 1 for a minute; 1, 3 are down")
         );
     }
 }

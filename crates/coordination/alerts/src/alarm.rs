@@ -110,7 +110,9 @@ impl Alarm {
             Self::RedundancyLost => {
                 "An ingester is down or stuck, and the cluster would not survive the loss of another."
             }
-            Self::ShardWithoutLeader => "Writes and queries have stopped, because a shard has no leader.",
+            Self::ShardWithoutLeader => {
+                "Writes have stopped and queries may fail, because a shard has no leader."
+            }
             Self::ConfigurationRejected => {
                 "A list of clusters or a hub's configuration is invalid, and is not in force."
             }
