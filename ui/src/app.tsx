@@ -133,11 +133,16 @@ export function App() {
           )}
           <span style={{ flex: 1 }} />
           {asCluster ? <Standpoint name={asCluster} /> : (all.length > 1 || chosen.length > 0) && <Chooser all={all} />}
+          <Button component="a" href={`${base}docs`} variant="default" size="compact-sm" visibleFrom="sm">
+            Manual
+          </Button>
           <ZoneSwitch zone={zone} />
           <ThemeSwitch />
         </div>
       </AppShell.Header>
       <AppShell.Navbar p="xs" style={{ overflowY: 'auto' }} aria-label="Pages">
+        {/* A phone's header has no room for this link. */}
+        <NavLink href={`${base}docs`} label="Manual" hiddenFrom="sm" style={{ borderRadius: 6, padding: '5px 12px', flexShrink: 0 }} />
         {SECTIONS.filter((section) => section.places.some(isShown)).map((section) => (
           <div key={section.title} role="group" aria-label={section.title} style={{ marginBottom: 10 }}>
             <div style={{ padding: '2px 12px', fontSize: 12, fontWeight: 600, color: 'var(--mantine-color-dimmed)' }}>
@@ -158,7 +163,6 @@ export function App() {
             ))}
           </div>
         ))}
-        <NavLink href={`${base}docs`} label="Manual" style={{ borderRadius: 6, padding: '5px 12px', flexShrink: 0 }} />
       </AppShell.Navbar>
       <AppShell.Main id="main" ref={main} tabIndex={-1} style={{ outline: 'none' }}>
         {current?.isOfOwn && ownAmongMany && <p className="aside">This page shows only {ownAmongMany.name}, whichever clusters are chosen.</p>}

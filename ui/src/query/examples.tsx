@@ -33,7 +33,7 @@ export function Examples({ onPick }: { onPick: (expr: string) => void }) {
       <p className="aside">Or try one of these:</p>
       {examples.map(({ purpose, expr }) => (
         <button key={expr} type="button" onClick={() => onPick(expr)}>
-          <strong>{purpose}</strong>
+          <span className="purpose">{purpose}</span>
           <span className="mono wraps">{expr}</span>
         </button>
       ))}
