@@ -61,10 +61,9 @@ function restoreQuestion() {
 }
 
 field.addEventListener('input', () => void showResults());
-form.addEventListener('submit', async (event) => {
+form.addEventListener('submit', (event) => {
   event.preventDefault();
-  await showResults();
-  if (field.value.trim() !== '') list.querySelector('a')?.click();
+  void showResults();
 });
 list.addEventListener('click', (event) => {
   const link = (event.target as Element).closest('a');
