@@ -14,6 +14,10 @@ const QUESTIONS = {
   'why is my graph empty': /^troubleshooting\.md#.*empty/,
   'how do I set up high availability': /high-availability/,
   'how do I restore backups?': /^operations\/backup\.md/,
+  'how do I change the retention period': /^retention\.md#retention-and/,
+  'how much CPU and RAM do I need': /^sizing\.md#capacity/,
+  'how do I enable HTTPS': /^operations\/security\.md/,
+  multitenancy: /^tenants\.md#multi-tenancy/,
   downsampl: /^downsampling\.md/,
   retenton: /^retention\.md/,
   NornDiskAlmostFull: /^runbooks\/NornDiskAlmostFull\.md/,
@@ -53,7 +57,7 @@ await play({
     await look('examples');
     await examples.click();
     await page.getByRole('cell', { name: '42', exact: true }).waitFor();
-    await page.getByRole('link', { name: 'Manual' }).click();
+    await page.getByRole('banner').getByRole('link', { name: 'Manual' }).click();
     await page.getByRole('navigation').getByRole('link', { name: 'Glossary' }).click();
     await page.locator('[aria-current=page]', { hasText: 'Glossary' }).waitFor();
     await look('manual');
@@ -82,6 +86,8 @@ await play({
     await page.goto(`${root}/docs/operations/backup.md`);
     await ask(page, 'restore one block');
     await page.keyboard.press('Enter');
+    // Enter leaves the list on the screen, so a result can still be chosen.
+    await results.first().click();
     await page.locator('#restore-one-block:target').waitFor();
   },
 });
