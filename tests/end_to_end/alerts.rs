@@ -6,7 +6,9 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::harness::{ApiClient, DISK_ALARM, LocalCluster, RemoteWriter, free_ports, now_ms, series, until};
+use crate::harness::{
+    ApiClient, DISK_ALARM, LocalCluster, RemoteWriter, exact_now_ms, free_ports, series, until,
+};
 use crate::real_programs::{ALERTMANAGER, RunningProgram, required_path};
 
 const RULES: &str = r#"
@@ -105,7 +107,7 @@ async fn an_alert_fires_survives_its_ruler_and_resolves() {
     // Written, not scraped: a scrape that takes too long would end the alert and begin another one.
     let remote = RemoteWriter::new(api.address());
     let write = async |queued: f64| {
-        let sample = [series("queued", &[("job", "app")], vec![(now_ms(), queued)])];
+        let sample = [series("queued", &[("job", "app")], vec![(exact_now_ms(), queued)])];
         until("a sample to be taken", async || remote.write(&sample).await).await;
     };
     write(7.0).await;
