@@ -103,6 +103,9 @@ class Upgrade(unittest.TestCase):
     def test_the_values_of_0_7_change_nothing_immutable_and_no_setting(self) -> None:
         self.assert_values_change_nothing("0.7.0")
 
+    def test_the_values_of_0_8_change_nothing_immutable_and_no_setting(self) -> None:
+        self.assert_values_change_nothing("0.8.0")
+
     def assert_values_change_nothing(self, version: str) -> None:
         shutil.unpack_archive(CHART.parent / f"released/norn-{version}.tgz", self.directory / version)
         released = self.directory / version / "norn"

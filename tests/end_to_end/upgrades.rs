@@ -221,6 +221,12 @@ async fn a_cluster_of_0_7_is_upgraded_process_by_process_and_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
+async fn a_cluster_of_0_8_is_upgraded_process_by_process_and_back() {
+    upgrade_from(&Release::with_levels("0.8.0")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
 async fn leadership_is_transferred_from_0_3_and_to_it() {
     let binary = Release::binary("0.3.0");
     let earlier = BinaryRelease::Earlier(&binary);
