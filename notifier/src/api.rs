@@ -11,6 +11,8 @@ mod listing;
 mod ownership;
 mod plan;
 mod query;
+#[cfg(test)]
+mod silence_tests;
 mod silences;
 mod status;
 #[cfg(test)]
@@ -26,7 +28,8 @@ use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use jiff::Timestamp;
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 use model::TimestampMs;
 use parking_lot::Mutex;
 use route_table::Access::{Read, ReadAll, Silence, Write};
@@ -50,6 +53,8 @@ const BODY_BYTES_MAX: usize = 16 << 20;
 pub(crate) const LISTINGS_MAX: usize = 4;
 /// The memory that a list or a plan needs for each alert, whose texts it only borrows.
 const ALERT_WORK_BYTES: usize = 256;
+/// Times are counted from here in civil time, since jiff's timestamps end before 9999-12-31, which clients use for "never".
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const JSON_HEADERS: [(header::HeaderName, &str); 2] =
     [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")];
 
@@ -172,9 +177,8 @@ fn respond_with(value: &impl Serialize) -> Response {
 }
 
 /// Formats a time for the API: always with milliseconds.
-fn time(time: TimestampMs) -> String {
-    let time = Timestamp::from_millisecond(time.0).unwrap_or_default();
-    format!("{time:.3}")
+pub(crate) fn time(time: TimestampMs) -> String {
+    format!("{:.3}Z", EPOCH.saturating_add(SignedDuration::from_millis(time.0)))
 }
 
 /// The state that decides which alerts are hidden at the time of a request.

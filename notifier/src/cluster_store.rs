@@ -9,6 +9,7 @@
 
 mod right;
 mod ruled;
+mod unknown_alarms;
 mod view;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use alertmanager_state::{AlertmanagerCommand, CommandResult};
 use alerts::Alarm;
 use async_trait::async_trait;
+use cluster::ClusterLevel;
 use model::TimestampMs;
 use parking_lot::Mutex;
 use service::ServiceContext;
@@ -113,6 +115,10 @@ impl NotifierStore for ClusterStore {
             Ok(state) => state.settings().external_labels.clone(),
             Err(_) => self.configured_labels.clone(),
         }
+    }
+
+    fn level(&self) -> ClusterLevel {
+        self.session.known_state().map_or(ClusterLevel::FIRST, |state| state.level)
     }
 
     async fn may_notify(&self) -> bool {

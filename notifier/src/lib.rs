@@ -11,6 +11,7 @@
 //! ├─ NotifierStore          alerts, silences and the notification log; shared by the worker and the API
 //! ├─ MergedSetup            the current NotifierSetup, merged with the operator's resources; shared likewise
 //! ├─ AlertmanagerApi        answers HTTP requests
+//! ├─ end_acknowledgements   ends the silences that last only while their alerts fire
 //! └─ NotifierWorker         plans notifications, and runs a task for each delivery
 //!    ├─ DeliveryQueues      what is due for each integration, and the attempts to deliver it
 //!    └─ LogWriter           commits accepted notifications to the store
@@ -26,6 +27,7 @@
 //! Invariants: nothing is sent before the store gives this process the right to notify; an accepted notification is committed
 //! before it is repeated; an integration that fails holds up only itself.
 
+mod acknowledgements;
 mod api;
 mod attempts;
 mod cluster_store;
@@ -42,6 +44,7 @@ mod response;
 mod role;
 mod sample;
 mod setup;
+mod silence_log;
 mod snapshot;
 mod store;
 mod worker;

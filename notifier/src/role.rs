@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::warn;
 
+use crate::acknowledgements::end_acknowledgements;
 use crate::api::{self, AlertmanagerApi};
 use crate::ends::RuledEnds;
 use crate::log_writer::LogWriter;
@@ -122,6 +123,12 @@ impl NotifierRole {
         let shutdown = self.context.shutdown();
         self.context.spawn("alertmanager", async move {
             shutdown.run_until_cancelled(worker.run()).await;
+            Ok::<(), Infallible>(())
+        });
+        let store = Arc::clone(&self.store);
+        let shutdown = self.context.shutdown();
+        self.context.spawn("acknowledgements", async move {
+            shutdown.run_until_cancelled(end_acknowledgements(store)).await;
             Ok::<(), Infallible>(())
         });
     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use alertmanager_state::{AlertmanagerCommand, AlertmanagerState, CommandResult, PostedAlert, StateError};
 use async_trait::async_trait;
-use model::{ErrorKind, TimestampMs};
+use cluster::ClusterLevel;
+use model::{ErrorKind, LabelSet, TimestampMs};
 use tokio::sync::watch;
 
 /// The contents of the store at one moment.
@@ -15,6 +16,9 @@ pub struct StateView {
     pub state: Arc<AlertmanagerState>,
     /// Alerts of the cluster's own rules, and its alarms: firing ones, and resolved ones until all receivers are notified.
     pub ruled: Arc<[Arc<PostedAlert>]>,
+    /// Labels of alerts that are left out of `ruled`, since this process cannot tell yet whether they fire. Those of alarms lack
+    /// the label `entry`.
+    pub unknown: Arc<[LabelSet]>,
     /// Whether the store has been loaded: until then, the other fields mean nothing.
     pub is_known: bool,
 }
@@ -60,6 +64,11 @@ pub trait NotifierStore: Send + Sync + 'static {
     /// Returns the labels that all alerts of the store's cluster have.
     fn external_labels(&self) -> BTreeMap<String, String> {
         BTreeMap::new()
+    }
+
+    /// Returns the level of the store's cluster.
+    fn level(&self) -> ClusterLevel {
+        ClusterLevel::NEWEST
     }
 
     /// Returns whether this process is the one that notifies. Checked right before each request.

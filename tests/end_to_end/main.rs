@@ -5,6 +5,7 @@
 
 use tests::harness;
 
+mod acknowledgements;
 mod alarms;
 mod alert_outages;
 mod alert_storm;

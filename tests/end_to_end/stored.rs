@@ -16,6 +16,7 @@
 //! `stores_a_directory_with_uploads` writes a fourth, with an uploaded rule group and a deleted one.
 //! `stores_a_directory_with_a_backlog` writes a fifth, with samples that a receiver of remote write still lacks, in a snapshot and after it.
 
+mod acknowledgement;
 mod counted_urls;
 mod delta_origins;
 mod held_alert;

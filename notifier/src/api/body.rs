@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
-use jiff::Timestamp;
-use jiff::civil::{Date, DateTime};
-use jiff::tz::TimeZone;
+use jiff::SignedDuration;
+use jiff::fmt::temporal::Pieces;
 use model::TimestampMs;
 use model::labels::quote;
 use request_body::BodyError;
 use serde_json::{Map, Value};
 use storage::RequestMemory;
 
+use super::EPOCH;
 use super::error::ApiError;
 
 /// The maximum number of JSON objects per body: an alert has three.
@@ -163,9 +163,12 @@ impl<'a> BodyObject<'a> {
 
     /// Reads a time. Go writes an unset time as the first day of the year 1.
     pub(crate) fn time(&self, name: &str) -> Result<Option<TimestampMs>, ApiError> {
-        let time =
-            self.member(name, "a time like 2026-08-01T12:00:00Z", |value| parse_time(value.as_str()?))?;
-        Ok(time.flatten())
+        Ok(self.given_time(name)?.flatten())
+    }
+
+    /// As [`Self::time`], but tells a missing member, `None`, from an unset time, `Some(None)`.
+    pub(crate) fn given_time(&self, name: &str) -> Result<Option<Option<TimestampMs>>, ApiError> {
+        self.member(name, "a time like 2026-08-01T12:00:00Z", |value| parse_time(value.as_str()?))
     }
 
     /// Refuses the object when a member is missing.
@@ -183,12 +186,13 @@ fn parse_time(text: &str) -> Option<Option<TimestampMs>> {
     if text.is_empty() {
         return Some(None);
     }
-    let in_utc = |time: DateTime| TimeZone::UTC.to_timestamp(time).ok();
-    let time = text.parse::<Timestamp>().ok();
-    let time = time.or_else(|| in_utc(text.parse().ok()?));
-    let time = time.or_else(|| in_utc(text.parse::<Date>().ok()?.to_datetime(Default::default())))?;
-    let is_none = TimeZone::UTC.to_datetime(time).year() <= 1;
-    Some((!is_none).then(|| TimestampMs(time.as_millisecond())))
+    let pieces = Pieces::parse(text).ok()?;
+    let offset_seconds = pieces.to_numeric_offset().map_or(0, |offset| offset.seconds());
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    // Saturates, since clients cannot read a year with five digits.
+    let utc = local.saturating_sub(SignedDuration::from_secs(offset_seconds.into()));
+    let time_ms = i64::try_from(utc.duration_since(EPOCH).as_millis()).ok()?;
+    Some((utc.year() > 1).then_some(TimestampMs(time_ms)))
 }
 
 #[cfg(test)]
@@ -203,6 +207,8 @@ mod tests {
             ("1970-01-01T00:00:01", Some(Some(1000))),
             ("1970-01-02", Some(Some(86_400_000))),
             ("0001-01-01T00:00:00.000Z", Some(None)),
+            ("9999-12-31", Some(Some(253_402_214_400_000))),
+            ("9999-12-31T23:59:59-05:00", Some(Some(253_402_300_799_999))),
             ("", Some(None)),
             ("x", None),
         ] {

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use access::Caller;
 use alertmanager_state::{
     AlertMatcher, AlertmanagerCommand, CommandResult, SILENCES_MAX, SilenceDraft, SilenceId, SilenceMatcher,
-    SilenceState, StoredSilence,
+    SilenceState, StoredSilence, UNTIL_RESOLVED,
 };
 use axum::extract::{Path, Query, Request, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
+use cluster::ClusterLevel;
 use model::labels::quote;
 use model::{MatchOp, TimestampMs};
 use serde_json::{Value, json};
+use tracing::warn;
 use uuid::Uuid;
 
 use super::body::{self, BodyObject, ReceivedRequest, TOO_FEW, WRONG_FORM};
@@ -22,6 +24,11 @@ use super::listing::respond_in_parts;
 use super::ownership::{ApiCaller, confine, owns_silence};
 use super::query::{self, QueryParameters, flag};
 use super::{AlertmanagerApi, respond_with, time};
+use crate::silence_log::{SilenceAction, log_silence};
+use crate::store::CommitError;
+
+/// Stands for a time that Go left unset. It lies before all others, as Go's does.
+const UNSET: TimestampMs = TimestampMs::MIN;
 
 pub(super) async fn list(
     State(api): State<Arc<AlertmanagerApi>>,
@@ -79,10 +86,13 @@ pub(super) async fn expire(
     Path(id): Path<String>,
 ) -> Result<Response, ApiError> {
     let id = read_id(&id)?;
-    if !api.view.borrow().state.silence(id).is_some_and(|silence| owns_silence(&caller, &silence.draft)) {
-        return Err(ApiError::NotFound);
-    }
-    api.store.commit(AlertmanagerCommand::ExpireSilence { id, at: TimestampMs::now() }).await?;
+    let silence = api.view.borrow().state.silence(id).cloned();
+    let silence =
+        silence.filter(|silence| owns_silence(&caller, &silence.draft)).ok_or(ApiError::NotFound)?;
+    let at = TimestampMs::now();
+    let action = (silence.draft.state(at) != SilenceState::Expired).then_some(SilenceAction::Expired);
+    commit(api, caller, AlertmanagerCommand::ExpireSilence { id, at }, action, id, silence.draft.clone())
+        .await?;
     Ok(().into_response())
 }
 
@@ -95,13 +105,16 @@ pub(super) async fn post(
     let given_id = given_id(&request.headers);
     // Even a short pattern may take long to compile.
     let reader = caller.clone();
-    let (edited, draft, now) = service::blocking(move || read_checked(&reader, &request)).await??;
+    let (edited, mut draft, now) = service::blocking(move || read_checked(&reader, &request)).await??;
     let edited = match edited.as_str() {
         "" => None,
         id => Some(id.parse().map_err(|_| not_found())?),
     };
     let new_id = given_id.unwrap_or_else(|| SilenceId::from_random(Uuid::new_v4().into_bytes()));
-    check_tenant(&api, &caller, edited, new_id)?;
+    let level = api.store.level();
+    check_tenant(&api, &caller, edited, new_id, level)?;
+    let former = edited.and_then(|id| api.view.borrow().state.silence(id).cloned());
+    settle_acknowledgement(&mut draft, former.as_deref(), level)?;
     // Not checked by the state: replicas of different releases must apply the same commands.
     let checking = Arc::clone(&api);
     let checked = service::blocking(move || {
@@ -111,10 +124,76 @@ pub(super) async fn post(
     let draft = checked
         .await?
         .map_err(|failure| ApiError::content(format!("Failed to create silence: {failure}")))?;
-    match api.store.commit(AlertmanagerCommand::PutSilence { edited, new_id, draft, at: now }).await? {
-        CommandResult::Silence(id) => Ok(respond_with(&json!({ "silenceID": id.to_string() }))),
-        CommandResult::Done => Ok(respond_with(&json!({ "silenceID": new_id.to_string() }))),
+    let command = if level >= ClusterLevel::SILENCE_EVICTION {
+        AlertmanagerCommand::PutSilenceEvicting { edited, new_id, draft: draft.clone(), at: now }
+    } else {
+        AlertmanagerCommand::PutSilence { edited, new_id, draft: draft.clone(), at: now }
+    };
+    let action = edited.map_or(SilenceAction::Created, SilenceAction::Changed);
+    let id = commit(api, caller, command, Some(action), edited.unwrap_or(new_id), draft).await?;
+    Ok(respond_with(&json!({ "silenceID": id.to_string() })))
+}
+
+/// Commits a change of the silence `id`, and logs who made it, unless there is no action. Returns the id that the silence has now.
+async fn commit(
+    api: Arc<AlertmanagerApi>,
+    caller: Caller,
+    command: AlertmanagerCommand,
+    action: Option<SilenceAction>,
+    id: SilenceId,
+    draft: SilenceDraft,
+) -> Result<SilenceId, ApiError> {
+    // A task of its own, so that a client that hangs up cannot leave a change without its log line.
+    let committed = tokio::spawn(async move {
+        let caller = caller.name().unwrap_or("unknown");
+        let result = api.store.commit(command).await;
+        if let Err(error @ CommitError::Unavailable(_)) = &result {
+            warn!(%error, %id, caller, author = draft.created_by, "a change of a silence may not have been saved");
+        }
+        let id = match result? {
+            CommandResult::Silence(id) => id,
+            CommandResult::Done => id,
+        };
+        if let Some(action) = action {
+            // The stored times may differ from the requested ones. The copy lacks the silence only if it lags.
+            let stored = api.view.borrow().state.silence(id).cloned();
+            log_silence(action, caller, id, stored.as_ref().map_or(&draft, |stored| &stored.draft));
+        }
+        Ok::<_, CommitError>(id)
+    });
+    Ok(committed.await??)
+}
+
+/// Decides whether a silence is an acknowledgement, and leaves the annotation only on one that is.
+fn settle_acknowledgement(
+    draft: &mut SilenceDraft,
+    former: Option<&StoredSilence>,
+    level: ClusterLevel,
+) -> Result<(), ApiError> {
+    let is_acknowledgement = match draft.annotations.remove(UNTIL_RESOLVED).as_deref() {
+        Some("true") => true,
+        Some("false") => false,
+        // Many clients drop annotations. Their edit must not make the silence mute the next incident.
+        None => former.is_some_and(|former| former.draft.is_acknowledgement()),
+        Some(other) => {
+            let reason =
+                format!("the annotation {UNTIL_RESOLVED} must be true or false, not {}", quote(other));
+            return Err(ApiError::content(format!("invalid silence: {reason}")));
+        }
+    };
+    if !is_acknowledgement {
+        return Ok(());
     }
+    // An older notifier would never end it. Clients show the text of an error only with the status 400.
+    let needed = ClusterLevel::ACKNOWLEDGEMENTS;
+    if level < needed {
+        return Err(ApiError::content(format!(
+            "acknowledging needs cluster level {needed}, and the cluster has {level}: \
+             create an ordinary silence, or finish the upgrade (see norn admin level)"
+        )));
+    }
+    draft.annotations.insert(UNTIL_RESOLVED.to_owned(), "true".to_owned());
+    Ok(())
 }
 
 fn not_found() -> ApiError {
@@ -127,6 +206,7 @@ fn check_tenant(
     caller: &Caller,
     edited: Option<SilenceId>,
     new_id: SilenceId,
+    level: ClusterLevel,
 ) -> Result<(), ApiError> {
     if caller.tenant().is_none() {
         return Ok(());
@@ -138,8 +218,13 @@ fn check_tenant(
     {
         return Err(not_found());
     }
-    // Expired silences count, as they do for the cluster's limit. A change may leave one behind.
-    let held = state.silences().filter(|silence| is_own(silence)).count() + usize::from(edited.is_none());
+    // Ended silences count only while the cluster cannot evict them: until then they take the room of other tenants.
+    let now = TimestampMs::now();
+    let takes_room = |silence: &StoredSilence| {
+        level < ClusterLevel::SILENCE_EVICTION || silence.draft.state(now) != SilenceState::Expired
+    };
+    let others = state.silences().filter(|silence| Some(silence.id) != edited && is_own(silence));
+    let held = others.filter(|silence| takes_room(silence)).count() + 1;
     caller
         .exceeds_share("silences", held, SILENCES_MAX)
         .map_or(Ok(()), |message| Err(ApiError::content(message)))
@@ -159,6 +244,9 @@ fn read_checked(
     }
     if draft.ends_at < now {
         return Err(ApiError::content("Failed to create silence: end time can't be in the past"));
+    }
+    if draft.starts_at == UNSET {
+        draft.starts_at = now;
     }
     draft.check().map_err(|error| ApiError::content(format!("invalid silence: {error}")))?;
     Ok((edited, draft, now))
@@ -181,8 +269,8 @@ fn read_draft(posted: &Value) -> Result<(String, SilenceDraft), ApiError> {
     let id = silence.text("id")?.unwrap_or_default().to_owned();
     let matchers = silence.list("matchers")?;
     let annotations = silence.texts("annotations")?;
-    let starts_at = silence.time("startsAt")?;
-    let ends_at = silence.time("endsAt")?;
+    let starts_at = silence.given_time("startsAt")?.map(|time| time.unwrap_or(UNSET));
+    let ends_at = silence.given_time("endsAt")?.map(|time| time.unwrap_or(UNSET));
     let created_by = silence.text("createdBy")?;
     let comment = silence.text("comment")?;
     let items = matchers.into_iter().flatten().enumerate();

@@ -25,15 +25,18 @@ fn router() -> Router {
 }
 
 fn router_with(settings: NotifierConfig) -> Router {
+    router_over(settings, Arc::new(MemoryStore::default()))
+}
+
+pub(super) fn router_over(settings: NotifierConfig, store: Arc<dyn NotifierStore>) -> Router {
     let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
     let config = alertmanager::file::parse(CONFIG, sources).expect("a valid file");
     let setup = NotifierSetup::new(config, &[]).expect("valid templates");
     let context = service::ServiceContext::new("test");
-    let store = Arc::new(MemoryStore::default());
     NotifierRole::new(settings, &context, store, setup).http_routes().into_router()
 }
 
-async fn ask(router: &Router, case: &Value, ids: &[(String, String)]) -> (u16, String) {
+pub(super) async fn ask(router: &Router, case: &Value, ids: &[(String, String)]) -> (u16, String) {
     let named = |text: &str| ids.iter().fold(text.to_owned(), |text, (name, id)| text.replace(name, id));
     let method = case["method"].as_str().unwrap_or(if case["body"].is_null() { "GET" } else { "POST" });
     let mut request = Request::builder().method(method).uri(named(case["path"].as_str().expect("a path")));

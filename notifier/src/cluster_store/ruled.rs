@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use alertmanager_state::PostedAlert;
 use alerts::{AlertingState, GroupAlertState, RuleId};
-use model::TimestampMs;
+use model::{LabelSet, TimestampMs};
 
 /// How long an alert keeps firing when no ruler holds its group. Heartbeats end sooner: the alert state has their lifetime.
 const FIRING_MS: i64 = 3_600_000;
@@ -30,6 +30,8 @@ struct RuledGroup {
     alerts: Vec<(usize, Option<Arc<PostedAlert>>)>,
     /// The rules that have had no result since a stop of hours, with the time of their last one.
     outdated_rules: BTreeMap<RuleId, TimestampMs>,
+    /// The alerts that those rules had firing.
+    unknown: Vec<LabelSet>,
 }
 
 impl RuledAlerts {
@@ -93,6 +95,11 @@ impl RuledAlerts {
         Arc::clone(self.all.get_or_insert_with(|| of_rules.chain(&self.alarms).cloned().collect()))
     }
 
+    /// Returns the labels of the alerts that were firing before a stop of hours, and whose rules have had no result since.
+    pub(super) fn list_unknown(&self) -> impl Iterator<Item = &LabelSet> {
+        self.groups.values().flat_map(|group| &group.unknown)
+    }
+
     /// Makes the alerts of a group. Those whose stored form is unchanged keep their texts, so a storm is in memory once.
     fn group(&self, state: &Arc<GroupAlertState>, before: Option<RuledGroup>) -> RuledGroup {
         let known = before.iter().flat_map(|before| &before.alerts).map(|(address, alert)| (*address, alert));
@@ -104,6 +111,7 @@ impl RuledAlerts {
         let is_group_outdated = touched_at.saturating_add(FIRING_MS) < self.started_at;
         let mut alerts = Vec::new();
         let mut outdated_rules = BTreeMap::new();
+        let mut unknown = Vec::new();
         for (id, rule) in state.rules() {
             let outdated_result = before.as_ref().and_then(|before| before.outdated_rules.get(id));
             let is_outdated = is_group_outdated || outdated_result == Some(&rule.evaluated_ms);
@@ -112,6 +120,9 @@ impl RuledAlerts {
             }
             for (labels, stored) in &rule.alerts {
                 if is_outdated && rule.end_of(stored, ends_at_ms) == ends_at_ms {
+                    unknown.extend(rule.notice(labels, stored, ends_at_ms).map(|notice| {
+                        PostedAlert::from_rule(notice, "", &self.external_labels, touched_at).labels
+                    }));
                     continue;
                 }
                 let address = stored.as_ptr().addr();
@@ -133,7 +144,7 @@ impl RuledAlerts {
                 alerts.push((address, alert));
             }
         }
-        RuledGroup { state: Arc::clone(state), alerts, outdated_rules }
+        RuledGroup { state: Arc::clone(state), alerts, outdated_rules, unknown }
     }
 }
 
@@ -162,7 +173,7 @@ mod tests {
         AlertAnnotations, AlertCommand, AlertTimes, FoundAlert, GroupRight, RuleAlerts, RuleChange, RuleId,
         RuleOptions,
     };
-    use model::{Epoch, LabelSet};
+    use model::Epoch;
 
     use super::*;
 
@@ -258,9 +269,11 @@ mod tests {
         let right = GroupRight { group: "g".to_owned(), epoch: Epoch(1) };
         state.apply(AlertCommand::Take { right, at_ms: TimestampMs(5 * FIRING_MS) }).expect("there is room");
         assert!(ruled.take_up(&state, BTreeMap::new()).is_empty(), "another rule may have renewed the group");
+        assert_eq!(ruled.list_unknown().map(|labels| labels.get("job")).collect::<Vec<_>>(), ["a", "b"]);
         evaluate(&mut state, &mut loaded, &["a"], 5 * FIRING_MS);
         let alerts = ruled.take_up(&state, BTreeMap::new());
         assert_eq!([alerts[0].ends_at.0, alerts[1].ends_at.0], [6 * FIRING_MS, 5 * FIRING_MS]);
         assert_eq!([alerts[0].received_at.0, alerts[1].received_at.0], [1000, 5 * FIRING_MS]);
+        assert_eq!(ruled.list_unknown().count(), 0);
     }
 }

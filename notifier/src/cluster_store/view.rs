@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::ClusterStore;
 use super::ruled::RuledAlerts;
+use super::unknown_alarms::UnknownAlarms;
 use crate::store::{NotifierStore as _, StateView};
 
 /// How often alarms and the membership are checked while the store does not change.
@@ -35,6 +36,7 @@ impl ClusterStore {
         let mut alarms = ClusterAlarms::default();
         let mut connected_at = TimestampMs::now();
         let mut alerts = RuledAlerts::new(connected_at);
+        let mut unknown_alarms = UnknownAlarms::new(connected_at);
         let mut is_changed = true;
         loop {
             let now = TimestampMs::now();
@@ -52,7 +54,12 @@ impl ClusterStore {
             }
             let labels = self.external_labels();
             is_changed |= !alerts.has_labels(&labels);
-            if let Some(notices) = alarms.update(&self.session.alarm_causes(), &self.external_url, now) {
+            let causes = self.session.alarm_causes();
+            is_changed |= unknown_alarms.update(
+                |alarm| causes.iter().any(|cause| cause.alarm == alarm.name() && cause.text.is_empty()),
+                now,
+            );
+            if let Some(notices) = alarms.update(&causes, &self.external_url, now) {
                 let alert = |notice| {
                     Arc::new(PostedAlert::from_rule(notice, self.external_url.as_str(), &labels, now))
                 };
@@ -60,9 +67,12 @@ impl ClusterStore {
                 is_changed = true;
             }
             if is_changed {
+                let mut unknown = unknown_alarms.list_labels(&labels);
                 let work = service::blocking(move || {
                     let ruled = alerts.take_up(&states.rules, labels);
-                    (alerts, StateView { state: states.alertmanager, ruled, is_known: true })
+                    unknown.extend(alerts.list_unknown().cloned());
+                    let unknown = unknown.into();
+                    (alerts, StateView { state: states.alertmanager, ruled, unknown, is_known: true })
                 });
                 let Ok((taken_up, view)) = work.await else { return };
                 alerts = taken_up;

@@ -7,6 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::{TenantClient, configure, start_standalone};
+use crate::acknowledgements::{assert_kept, await_state};
 use crate::harness::{DISK_ALARM, InboxBehaviour, WebhookInbox, until};
 use crate::real_programs::{ALERTMANAGER, required_path};
 
@@ -32,6 +33,49 @@ fn amtool(dir: &Path, address: &str, token: &str, arguments: &[&str]) -> Result<
     let output = command.args(arguments).output().expect("amtool starts");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+#[tokio::test]
+#[ignore = "needs amtool"]
+async fn amtool_acknowledges_the_alerts_of_its_tenant_and_the_log_names_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    configure(dir.path(), "", "", "");
+    let norn = start_standalone(dir.path()).await;
+    let run = |token, arguments: &[&str]| amtool(dir.path(), &norn.address, token, arguments);
+    for token in ["a", "b"] {
+        until("a notifier", async || run(token, &["alert", "add", "alertname=Down"])).await;
+    }
+    let add = [
+        "silence",
+        "add",
+        "--comment=x",
+        "--author=me",
+        "--annotation=norn_until_resolved=true",
+        "alertname=Down",
+    ];
+    let id = until("level 10", async || run("a", &add)).await;
+    let other_id = run("b", &add).expect("an id");
+    run("a", &["silence", "update", "--duration=3h", &id]).expect("an edit");
+    let [own, other, ..] = TenantClient::all(&norn.address);
+    assert_kept(&own.api, &id).await;
+    run(
+        "a",
+        &["alert", "add", "--start=2020-01-01T00:00:00Z", "--end=2020-01-02T00:00:00Z", "alertname=Down"],
+    )
+    .expect("its end");
+    await_state(&own.api, &id, "expired").await;
+    assert_kept(&other.api, &other_id).await;
+    run("root", &["silence", "expire", &other_id]).expect("its end");
+    let log = norn.log_text();
+    for (id, message, caller) in [
+        (&id, "silence created", "token a"),
+        (&id, "silence changed", "token a"),
+        (&id, "silence ended: no firing alert matches it", "caller=norn"),
+        (&other_id, "silence ended", "token root"),
+    ] {
+        let parts = [id.as_str(), message, caller, "author=me", "until_resolved=true"];
+        assert!(log.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{parts:?}: {log}");
+    }
 }
 
 #[tokio::test]

@@ -41,6 +41,17 @@ pub enum AlertmanagerCommand {
         /// The proposer's clock.
         at: TimestampMs,
     },
+    /// As [`Self::PutSilence`], but at the limit it evicts the silence that ended first. Needs cluster level 10.
+    PutSilenceEvicting {
+        /// Silence to replace; `None` for a new one.
+        edited: Option<SilenceId>,
+        /// The id of a new silence, also when it replaces an edited one.
+        new_id: SilenceId,
+        /// Matchers, times and comment of the silence.
+        draft: SilenceDraft,
+        /// The proposer's clock.
+        at: TimestampMs,
+    },
     /// Ends a silence.
     ExpireSilence {
         /// Id of the silence.

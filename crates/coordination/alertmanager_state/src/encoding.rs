@@ -19,6 +19,7 @@ const LOG: u8 = 5;
 const RESTORE: u8 = 6;
 const PRUNE: u8 = 7;
 const LOG_MORE: u8 = 8;
+const PUT_SILENCE_EVICTING: u8 = 9;
 
 const HAS_DEFAULT_END: u8 = 1;
 const HAS_KNOWN_END: u8 = 2;
@@ -37,8 +38,10 @@ pub(crate) fn encode(command: &AlertmanagerCommand) -> Vec<u8> {
             push_signed(&mut out, at.0);
             push_list(&mut out, labels, |out, labels| push_bytes(out, labels.as_bytes()));
         }
-        AlertmanagerCommand::PutSilence { edited, new_id, draft, at } => {
-            out.push(PUT_SILENCE);
+        AlertmanagerCommand::PutSilence { edited, new_id, draft, at }
+        | AlertmanagerCommand::PutSilenceEvicting { edited, new_id, draft, at } => {
+            let evicts = matches!(command, AlertmanagerCommand::PutSilenceEvicting { .. });
+            out.push(if evicts { PUT_SILENCE_EVICTING } else { PUT_SILENCE });
             push_signed(&mut out, at.0);
             out.push(u8::from(edited.is_some()));
             edited.iter().for_each(|id| out.extend_from_slice(&id.0));
@@ -85,11 +88,13 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<AlertmanagerCommand, ReadError> {
         },
         PUT_SILENCE => AlertmanagerCommand::PutSilence {
             at: time(&mut cursor)?,
-            edited: match cursor.byte()? {
-                0 => None,
-                1 => Some(silence_id(&mut cursor)?),
-                _ => return Err(cursor.malformed("neither a new silence nor a changed one")),
-            },
+            edited: edited_id(&mut cursor)?,
+            new_id: silence_id(&mut cursor)?,
+            draft: draft(&mut cursor)?,
+        },
+        PUT_SILENCE_EVICTING => AlertmanagerCommand::PutSilenceEvicting {
+            at: time(&mut cursor)?,
+            edited: edited_id(&mut cursor)?,
             new_id: silence_id(&mut cursor)?,
             draft: draft(&mut cursor)?,
         },
@@ -154,6 +159,14 @@ fn labels(cursor: &mut ByteCursor<'_>) -> Result<LabelSet, ReadError> {
 fn silence_id(cursor: &mut ByteCursor<'_>) -> Result<SilenceId, ReadError> {
     let bytes = cursor.take(16)?;
     Ok(SilenceId(bytes.try_into().expect("sixteen bytes were taken")))
+}
+
+fn edited_id(cursor: &mut ByteCursor<'_>) -> Result<Option<SilenceId>, ReadError> {
+    match cursor.byte()? {
+        0 => Ok(None),
+        1 => silence_id(cursor).map(Some),
+        _ => Err(cursor.malformed("neither a new silence nor a changed one")),
+    }
 }
 
 fn push_texts(out: &mut Vec<u8>, texts: &BTreeMap<String, String>) {

@@ -20,5 +20,5 @@ pub use command::{AlertmanagerCommand, COMMAND_BYTES_MAX, VERSION};
 pub use error::{InputError, MatcherError, StateError};
 pub use log::{LogEntry, LogKey, sorted_fingerprints};
 pub use matchers::{AlertMatcher, ParsedMatchers, parse_matcher, parse_matchers};
-pub use silence::{SilenceDraft, SilenceId, SilenceMatcher, SilenceState, StoredSilence};
+pub use silence::{SilenceDraft, SilenceId, SilenceMatcher, SilenceState, StoredSilence, UNTIL_RESOLVED};
 pub use state::{ALERTS_MAX, AlertmanagerState, CommandResult, SILENCES_MAX, StateSnapshot};

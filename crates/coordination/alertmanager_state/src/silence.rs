@@ -14,6 +14,9 @@ pub(crate) const SILENCE_BYTES_MAX: usize = 16 << 10;
 /// How much memory the patterns of a set of matchers may take: they stay compiled for as long as the silence lasts.
 const PATTERNS_BYTES_MAX: usize = 4 << 20;
 
+/// The annotation that makes a silence an acknowledgement, if its value is `true`.
+pub const UNTIL_RESOLVED: &str = "norn_until_resolved";
+
 /// Names a silence: a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SilenceId(pub [u8; 16]);
@@ -125,6 +128,11 @@ impl SilenceDraft {
         } else {
             SilenceState::Expired
         }
+    }
+
+    /// Returns whether the silence also ends once no firing alert matches it.
+    pub fn is_acknowledgement(&self) -> bool {
+        self.annotations.get(UNTIL_RESOLVED).is_some_and(|value| value == "true")
     }
 
     /// Checks what does not depend on other silences.

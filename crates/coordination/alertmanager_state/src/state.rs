@@ -29,7 +29,7 @@ pub const SILENCES_MAX: usize = 10_000;
 const LOG_ENTRIES_MAX: usize = 200_000;
 /// The maximum number of alerts in all log entries together.
 const LOGGED_ALERTS_MAX: usize = 4_000_000;
-/// How long a silence is shown after it ended.
+/// How long a silence is shown after it ended, unless a new one needs its room.
 const SILENCE_KEPT_MS: i64 = 120 * 3_600_000;
 /// How long a resolved alert is kept if it cannot be notified.
 const RESOLVED_KEPT_MS: i64 = 24 * 3_600_000;
@@ -69,6 +69,9 @@ impl AlertmanagerState {
             }
             AlertmanagerCommand::PutSilence { edited, new_id, draft, at } => {
                 self.put_silence(edited, new_id, draft, at)
+            }
+            AlertmanagerCommand::PutSilenceEvicting { edited, new_id, draft, at } => {
+                self.put_silence_evicting(edited, new_id, draft, at)
             }
             AlertmanagerCommand::ExpireSilence { id, at } => {
                 let silence = self.silences.get_mut(&id).ok_or(StateError::UnknownSilence(id))?;
@@ -204,6 +207,25 @@ impl AlertmanagerState {
         draft.starts_at = draft.starts_at.max(at);
         self.silences.insert(new_id, Arc::new(StoredSilence { id: new_id, draft, updated_at: at }));
         Ok(CommandResult::Silence(new_id))
+    }
+
+    fn put_silence_evicting(
+        &mut self,
+        edited: Option<SilenceId>,
+        new_id: SilenceId,
+        draft: SilenceDraft,
+        at: TimestampMs,
+    ) -> Result<CommandResult, StateError> {
+        let result = self.put_silence(edited, new_id, draft.clone(), at);
+        if !matches!(result, Err(StateError::Full { .. })) {
+            return result;
+        }
+        let ended = self.silences().filter(|silence| silence.draft.state(at) == SilenceState::Expired);
+        // The edited one goes last, since a repeated command looks for it.
+        let oldest = ended.min_by_key(|silence| (Some(silence.id) == edited, silence.draft.ends_at));
+        let Some(evicted) = oldest.map(|silence| silence.id) else { return result };
+        self.silences.remove(&evicted);
+        self.put_silence(edited.filter(|id| *id != evicted), new_id, draft, at)
     }
 
     fn log_all(&mut self, entries: Vec<(LogKey, LogEntry)>) -> Result<CommandResult, StateError> {

@@ -159,6 +159,10 @@ impl ClusterLevel {
     pub const GAP_STARTS: Self = Self(8);
     /// Since this level rules with many alerts leave a part of the alert state to the others.
     pub const ALERT_RESERVE: Self = Self(6);
+    /// Since this level a new silence evicts an ended one if there is no other room.
+    pub const SILENCE_EVICTION: Self = Self(10);
+    /// Since this level every notifier ends an acknowledgement when its alerts have resolved.
+    pub const ACKNOWLEDGEMENTS: Self = Self(10);
     /// Since this level the number of replicas can change.
     pub const CHANGEABLE_REPLICAS: Self = Self(6);
     /// Since this level queriers evaluate rules over ranges, and a delete can be a replacement.

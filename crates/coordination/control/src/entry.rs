@@ -99,6 +99,9 @@ impl<'a> ControlEntry<'a> {
                 | AlertmanagerCommand::Prune { .. },
             ) => ClusterLevel::ALERT_STATE,
             Self::Alerts(AlertCommand::Progress { .. }) => ClusterLevel::RECORDING_PROGRESS,
+            Self::Alertmanager(AlertmanagerCommand::PutSilenceEvicting { .. }) => {
+                ClusterLevel::SILENCE_EVICTION
+            }
             Self::RestoredAlerts(_) => ClusterLevel::OWNED_BUCKET,
             Self::RestorePart(_) => ClusterLevel::RESTORE_IN_PARTS,
             Self::Usage(_) => ClusterLevel::USAGE,
@@ -140,10 +143,13 @@ mod tests {
         let right = GroupRight { group: "g".to_owned(), epoch: Epoch(2) };
         let part = RestorePart { offset: 1, length: 3, hash: 7, bytes: b"ab" };
         let notes = UsageNotes { at_ms: TimestampMs(1), reads: Vec::new(), has_lost: false };
+        let silence = b"\x81\x09\x02\x000123456789abcdef\x01\x01\x02\x01a\x01b\x02\x04\x01x\x01y\0";
+        let evicting = AlertmanagerCommand::decode(silence).expect("a command");
         for (entry, level, golden) in [
             (ControlEntry::State(Box::new(clean)), 0, &br#"{"clean_deletes":{"at_ms":1}}"#[..]),
             (ControlEntry::Alerts(AlertCommand::Drop { right }), 1, b"\x01\x03\x01g\x02"),
             (ControlEntry::State(Box::new(ControlCommand::NoteBucket)), 8, br#""note_bucket""#),
+            (ControlEntry::Alertmanager(evicting), 10, silence),
             (ControlEntry::RestoredAlerts(b""), 4, b"\x1f"),
             (ControlEntry::Usage(notes), 4, b"\x1d{\"at_ms\":1,\"reads\":[],\"has_lost\":false}"),
             (

@@ -79,6 +79,9 @@ fn command() -> impl Strategy<Value = AlertmanagerCommand> {
         (proptest::option::of(id()), id(), draft(), time()).prop_map(|(edited, new_id, draft, at)| {
             AlertmanagerCommand::PutSilence { edited, new_id, draft, at }
         }),
+        (proptest::option::of(id()), id(), draft(), time()).prop_map(|(edited, new_id, draft, at)| {
+            AlertmanagerCommand::PutSilenceEvicting { edited, new_id, draft, at }
+        }),
         (id(), time()).prop_map(|(id, at)| AlertmanagerCommand::ExpireSilence { id, at }),
         proptest::collection::vec(entry(), 0..4).prop_map(AlertmanagerCommand::Log),
         (entry(), entry()).prop_map(|((key, entry), (_, other))| AlertmanagerCommand::LogMore {
@@ -159,6 +162,10 @@ fn bytes_never_change() {
         (
             AlertmanagerCommand::ForgetAlerts { labels: vec![LabelSet::from_pairs([("a", "b")])], at },
             b"\x81\x02\x02\x01\x04\x01a\x01b",
+        ),
+        (
+            AlertmanagerCommand::PutSilenceEvicting { edited: None, new_id: id, draft: draft.clone(), at },
+            b"\x81\x09\x02\x000123456789abcdef\x01\x01\x02\x01a\x01b\x02\x04\x01x\x01y\0",
         ),
         (
             AlertmanagerCommand::PutSilence { edited: None, new_id: id, draft, at },

@@ -87,6 +87,42 @@ fn silences_end_and_are_forgotten_later() {
 }
 
 #[test]
+fn ended_silences_make_room_for_new_ones() {
+    let id = |number: usize| SilenceId((number as u128).to_be_bytes());
+    let mut state = AlertmanagerState::default();
+    for number in 0..SILENCES_MAX {
+        let ends_at = [30, 10, 20].get(number).copied().unwrap_or(1000);
+        let silence =
+            StoredSilence { id: id(number), draft: draft("x", 0, ends_at), updated_at: TimestampMs(0) };
+        state.apply(AlertmanagerCommand::Restore(silence)).expect("there is room");
+    }
+    let full = Err(StateError::Full { what: "the number of silences".into(), limit: SILENCES_MAX });
+    assert_eq!(
+        state.apply(put(None, 1, draft("y", 0, 1000), 100)),
+        full,
+        "the older command keeps its effect"
+    );
+    let evicting = |edited: Option<usize>, number: usize| AlertmanagerCommand::PutSilenceEvicting {
+        edited: edited.map(id),
+        new_id: id(SILENCES_MAX + number),
+        draft: draft("y", 0, 1000),
+        at: TimestampMs(100),
+    };
+    // The second command repeats the first.
+    for (edited, number, kept) in
+        [(None, 0, &[0, 2][..]), (None, 0, &[0, 2]), (Some(2), 1, &[2]), (Some(2), 2, &[])]
+    {
+        let created = CommandResult::Silence(id(SILENCES_MAX + number));
+        assert_eq!(state.apply(evicting(edited, number)), Ok(created));
+        let ended: Vec<usize> = (0..3).filter(|number| state.silence(id(*number)).is_some()).collect();
+        assert_eq!(ended, kept);
+    }
+    let before = state.clone();
+    assert_eq!(state.apply(evicting(None, 3)), full, "active silences stay");
+    assert!(state == before);
+}
+
+#[test]
 fn alerts_are_forgotten_unless_they_fire_again() {
     let mut state = AlertmanagerState::default();
     state
