@@ -26,7 +26,7 @@ use crate::setup::NotifierSetup;
 use crate::store::NotifierStore;
 
 /// How long one request may take, unless the receiver says otherwise.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of a response is read.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
@@ -214,7 +214,7 @@ async fn ask_all(
 }
 
 /// Returns the body of the response, if the request is accepted.
-async fn ask(
+pub(crate) async fn ask(
     session: &mut HttpSession,
     request: HttpMessage,
     target: &dyn Integration,

@@ -47,6 +47,7 @@ mod setup;
 mod silence_log;
 mod snapshot;
 mod store;
+mod trial;
 mod worker;
 
 #[cfg(test)]
@@ -57,3 +58,4 @@ pub use role::{NotifierConfig, NotifierRole};
 pub use sample::SampleFindings;
 pub use setup::{NotifierSetup, SetupError};
 pub use store::{CommitError, MemoryStore, NotifierStore, StateView};
+pub use trial::{TrialAlert, TrialDelivery, TrialGroup, TrialInhibition, TrialMode};

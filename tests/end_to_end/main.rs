@@ -81,6 +81,7 @@ mod request_memory;
 mod restores;
 mod retention_rules;
 mod reused_results;
+mod route_trials;
 mod rule_scope;
 mod rules;
 mod s3;

@@ -4,6 +4,7 @@
 
 mod files;
 mod round_trip;
+mod route;
 mod samples;
 pub(crate) mod tenants;
 
@@ -32,6 +33,7 @@ pub(crate) fn run(command: &CheckCommand) -> Result<(), FatalError> {
         CheckCommand::Rules(flags) => files::rules(flags),
         CheckCommand::WebConfig(flags) => files::web_config(flags),
         CheckCommand::AlertmanagerConfig(flags) => files::alertmanager_config(flags),
+        CheckCommand::Route(flags) => route::run(flags),
         CheckCommand::Metrics(flags) => metrics(flags),
         CheckCommand::Sd(flags) => discovery(flags),
         CheckCommand::RoundTrip(flags) => round_trip::run(flags),

@@ -6,6 +6,7 @@ mod doctor;
 mod history;
 mod query;
 mod recover;
+mod route;
 mod rules;
 mod span_time;
 mod test_rules;
@@ -25,6 +26,7 @@ pub(crate) use history::{
 };
 pub(crate) use query::{EvaluateFlags, QueryOutput, TopFlags};
 pub(crate) use recover::{RecoverBucketFlags, RecoverCommand, RecoverDiskFlags, RecoverFlags};
+pub(crate) use route::CheckRouteFlags;
 pub(crate) use rules::{BlindRulesFlags, ListRulesFlags, RulerApiFlags, RulesCommand, SyncRulesFlags};
 pub(crate) use test_rules::{TestCommand, TestFlags, TestRulesFlags};
 pub(crate) use tools::{

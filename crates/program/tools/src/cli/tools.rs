@@ -141,6 +141,8 @@ pub enum CheckCommand {
     WebConfig(CheckWebConfigFlags),
     /// Check Alertmanager configuration files and their templates
     AlertmanagerConfig(CheckAlertmanagerConfigFlags),
+    /// Show the receivers and messages of an alert and what would mute it, and optionally send a test
+    Route(super::CheckRouteFlags),
     /// Validate and lint metrics from standard input
     Metrics(CheckMetricsFlags),
     /// Run service discovery for a job and print its targets before and after relabeling

@@ -1,0 +1,68 @@
+//! The flags of `norn check route`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use model::TimestampMs;
+use server::cli::{HttpFlags, time_ms};
+
+/// Flags of `norn check route`.
+#[derive(Args, Clone, Debug)]
+pub struct CheckRouteFlags {
+    /// File for --alertmanager.config-file
+    #[arg(value_name = "ALERTMANAGER-CONFIG-FILE")]
+    pub(crate) file: PathBuf,
+    /// Labels of the alert, including the cluster's external labels
+    #[arg(value_name = "NAME=VALUE", required = true, value_parser = parse_pair)]
+    pub(crate) labels: Vec<(String, String)>,
+    /// An annotation of the alert; may be given several times
+    #[arg(long = "annotation", value_name = "NAME=VALUE", value_parser = parse_pair)]
+    pub(crate) annotations: Vec<(String, String)>,
+    /// Time for which time intervals and silences are checked
+    #[arg(long = "time", value_name = "TIME", value_parser = time_ms, default_value = "now")]
+    pub(crate) time_ms: TimestampMs,
+    /// Try the message about the alert's end; with --send, it closes the incident of an earlier test
+    #[arg(long = "resolved")]
+    pub(crate) resolved: bool,
+    /// Send each message, marked as a test, even if the alert would be muted
+    #[arg(long = "send")]
+    pub(crate) send: bool,
+    /// URL of a running Norn or Alertmanager, whose silences and firing alerts are checked too
+    #[arg(long = "url", value_name = "URL")]
+    pub(crate) url: Option<String>,
+    /// URL with which the links in messages begin
+    #[arg(long = "web.external-url", value_name = "URL", default_value = "http://localhost:9090")]
+    pub(crate) external_url: String,
+    #[command(flatten)]
+    pub(crate) http: HttpFlags,
+}
+
+/// Reads `name=value`. The value may be in double quotes, as amtool takes it and the web page shows it.
+fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
+    let is_plain =
+        |(name, value): &(&str, &str)| !name.is_empty() && !name.ends_with('!') && !value.starts_with('~');
+    let (name, value) =
+        text.split_once('=').filter(is_plain).ok_or("expected NAME=VALUE, such as severity=page")?;
+    let unquoted = serde_json::from_str::<String>(value);
+    Ok((name.to_owned(), unquoted.unwrap_or_else(|_| value.to_owned())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pair_is_no_matcher() {
+        for (text, expected) in [
+            ("a=b=c d", Some("b=c d")),
+            (r#"a="~b""#, Some("~b")),
+            ("a=1", Some("1")),
+            ("a", None),
+            ("=b", None),
+            ("a!=b", None),
+            ("a=~b", None),
+        ] {
+            assert_eq!(parse_pair(text).ok().map(|(_, value)| value).as_deref(), expected, "{text}");
+        }
+    }
+}
