@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use crate::clusters::ThreeClusters;
 use crate::harness::relay::LinkQuality;
-use crate::harness::{LocalCluster, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
+use crate::harness::{
+    LocalCluster, NornProcess, RemoteWriter, WebhookInbox, free_ports, now_ms, series, until,
+};
 
 /// Runs one of the scripts; a failure has all that it said, apart from the output of other tests.
 fn run(script: &str, variables: &[(&str, String)]) {
@@ -38,6 +40,55 @@ async fn a_browser_silences_an_alert() {
     let url = [("NORN_URL", format!("http://{}", norn.address))];
     run("tests/silence.mjs", &url);
     run("tests/planned.mjs", &url);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
+async fn a_browser_acknowledges_an_alert_and_shows_its_past() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let inbox = WebhookInbox::start().await;
+    let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("a file");
+    let config = "global: {evaluation_interval: 1s, external_labels: {cluster: eu}}\nrule_files: [rules.yml]\n\
+                  norn: {storage: {out_of_order_time_window: 2d}}\n";
+    write("norn.yml", config);
+    write("rules.yml", "groups: [{name: g, rules: [{alert: DiskFull, expr: 'full == 1'}]}]\n");
+    let routes = format!(
+        "route: {{receiver: 'web.hook (a+b)', group_wait: 0s, group_interval: 1s}}\nreceivers: [{{name: 'web.hook (a+b)', \
+         webhook_configs: [{{url: 'http://{}', payload: {{link: '{{{{ template \"__alertmanagerURL\" . }}}}'}}}}]}}]\n",
+        inbox.address
+    );
+    write("alertmanager.yml", &routes);
+    let port = free_ports(1);
+    let url = format!("http://127.0.0.1:{port}");
+    let external_url = format!("--web.external-url={url}");
+    let flags = ["--config.file=norn.yml", "--alertmanager.config-file=alertmanager.yml", &external_url];
+    let norn = NornProcess::standalone(dir.path(), port, &flags).await;
+    crate::summaries::await_newest_level(&norn.api()).await;
+    let now = now_ms();
+    let past = |state: &str, mount: &str, from_hours: i64, until_hours: i64| {
+        let labels = [("alertname", "DiskFull"), ("alertstate", state), ("disk", "a"), ("mount", mount)];
+        let labels: Vec<_> = labels.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+        let minutes = (until_hours * 60..from_hours * 60).rev();
+        series("ALERTS", &labels, minutes.map(|minute| (now - minute * 60_000, 1.0)).collect())
+    };
+    let full = |disk: &str| series("full", &[("disk", disk)], vec![(now, 1.0)]);
+    let writer = RemoteWriter::new(&norn.address);
+    for written in [
+        past("firing", "", 20, 18),
+        past("firing", "/var", 15, 14),
+        past("pending", "", 11, 10),
+        past("firing", "", 6, 5),
+    ] {
+        writer.write(&[written]).await.expect("acknowledged");
+    }
+    writer.write(&[full("a"), full("b")]).await.expect("acknowledged");
+    let link = inbox.nth(1).await.body["link"].as_str().expect("a link").to_owned();
+    until("the series of both alerts", async || {
+        let found = norn.api().instant(r#"ALERTS{alertname="DiskFull"}"#, None).await?;
+        if found.len() == 2 { Ok(()) } else { Err(format!("{found:?}")) }
+    })
+    .await;
+    run("tests/acknowledge.mjs", &[("NORN_URL", url), ("LINK", link)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,6 +8,10 @@ import { quoted } from '../format';
 const EVERY_MS = 5000;
 /** How many alerts of one rule or name the pages load, unless somebody asks for all. */
 export const ALERT_LIMIT = 2000;
+/** The key under which the browser keeps the author of its last silence. */
+export const AUTHOR = 'norn.author';
+/** As the start of a silence, this means now by the server's clock. */
+const UNSET_TIME = '0001-01-01T00:00:00Z';
 
 export interface Matcher {
   name: string;
@@ -25,6 +29,13 @@ export interface Silence {
   createdBy: string;
   comment: string;
   annotations?: Labels;
+}
+
+/** The annotation of a silence that also ends once no firing alert matches it. */
+export const UNTIL_RESOLVED = 'norn_until_resolved';
+
+export function isAcknowledgement(silence: Silence | undefined): boolean {
+  return silence?.annotations?.[UNTIL_RESOLVED] === 'true';
 }
 
 export type SilenceDraft = Omit<Silence, 'id' | 'status'> & { id?: string };
@@ -101,6 +112,20 @@ export async function askV2<T>(path: string, init: { method?: string; body?: unk
   return answer as T;
 }
 
+/** Creates or changes a silence. */
+export async function saveSilence(draft: SilenceDraft): Promise<void> {
+  if (draft.id !== undefined || draft.annotations?.[UNTIL_RESOLVED] !== 'true' || Date.parse(draft.startsAt) > Date.now()) {
+    return askV2('silences', { method: 'POST', body: draft });
+  }
+  // An Alertmanager before 0.9.0 would keep a new acknowledgement as an ordinary silence. It refuses an unset start, though.
+  try {
+    await askV2('silences', { method: 'POST', body: { ...draft, startsAt: UNSET_TIME } });
+  } catch (error) {
+    if (!(error instanceof ApiError && error.status === 422)) throw error;
+    throw new ApiError('Acknowledging needs an Alertmanager of Norn 0.9.0 or newer: create an ordinary silence, or finish the upgrade.', error.kind, error.status);
+  }
+}
+
 /** Asks again and again, unless there is no Alertmanager here. */
 export function useV2<T>(path: string, isWanted = true): UseQueryResult<T> {
   return useQuery({
@@ -160,6 +185,11 @@ export function alertsPath(matchers: Matcher[]): string {
 /** Where a silence for these labels is made. */
 export function silenceLink(labels: Labels): string {
   return `/silences?${new URLSearchParams({ filter: matchersOf(labels).map(matcherText).join(', ') })}`;
+}
+
+/** Returns the name of a receiver from a notification's link, which has it as a pattern: `web\.hook`. */
+export function receiverOfPattern(pattern: string): string {
+  return pattern.replace(/\\([\\.+*?()|[\]{}^$])/g, '$1');
 }
 
 /** Alertmanager's own addresses, which notifications link to, in those of this page; null for others. */

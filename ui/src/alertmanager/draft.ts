@@ -2,7 +2,7 @@
 // exactly: its text may not show all of it, such as the milliseconds of a time or the line breaks of a comment.
 
 import { parseDuration, parseTime } from '../format';
-import { type Matcher, readMatchers, type Silence, type SilenceDraft } from './api';
+import { type Matcher, readMatchers, type Silence, type SilenceDraft, UNTIL_RESOLVED } from './api';
 
 /** The texts of the fields that were touched. The end is given as a time or as a duration, whichever was typed last. */
 export interface Typed {
@@ -11,6 +11,7 @@ export interface Typed {
   end?: { as: 'time' | 'duration'; text: string };
   author?: string;
   comment?: string;
+  isUntilResolved?: boolean;
 }
 
 export interface Reading {
@@ -36,9 +37,10 @@ export function readForm(typed: Typed, edited: Silence | undefined, nowMs: numbe
   const isBlank = [typed.author, typed.comment].some((text) => text?.trim() === '');
   if (isBlank || typeof matchers === 'string' || matchers.length === 0) return reading;
   if (typeof startMs === 'string' || typeof endMs === 'string' || typeof durationMs === 'string') return reading;
+  const annotations = typed.isUntilResolved === undefined ? edited?.annotations : { ...edited?.annotations, [UNTIL_RESOLVED]: String(typed.isUntilResolved) };
   const draft = {
     ...(edited && { id: edited.id }),
-    ...(edited?.annotations && { annotations: edited.annotations }),
+    ...(annotations && { annotations }),
     matchers,
     startsAt: new Date(startMs).toISOString(),
     endsAt: new Date(endMs).toISOString(),

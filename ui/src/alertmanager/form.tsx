@@ -6,42 +6,26 @@ import { useMutation, useQueryClient } from '@tanstack/react-query';
 import { type FormEvent, useState } from 'react';
 
 import { duration, plural, time } from '../format';
+import { keep, recall } from '../kept';
 import { Card, Fault, LabelList } from '../parts';
-import { alertsPath, askV2, type KnownAlert, matcherText, type Silence, type SilenceDraft, useV2 } from './api';
+import { alertsPath, AUTHOR, isAcknowledgement, type KnownAlert, matcherText, saveSilence, type Silence, useV2 } from './api';
 import { readForm, type Reading, type Typed } from './draft';
 
-const AUTHOR = 'norn.author';
 /** How long a silence lasts when nobody says. */
 const LASTS = '2h';
 /** How many alerts the preview names. */
 const SHOWN_MAX = 10;
 
-function readAuthor(): string {
-  try {
-    return localStorage.getItem(AUTHOR) ?? '';
-  } catch {
-    return '';
-  }
-}
-
-function writeAuthor(author: string): void {
-  try {
-    localStorage.setItem(AUTHOR, author);
-  } catch {
-    // A browser that stores nothing asks again.
-  }
-}
-
 const faultOf = (read: unknown) => (typeof read === 'string' ? read : undefined);
 
 export function SilenceForm({ filter, edited, onDone }: { filter: string; edited?: Silence | undefined; onDone: () => void }) {
-  const [typed, setTyped] = useState<Typed>(edited ? {} : { matchers: filter, end: { as: 'duration', text: LASTS }, author: readAuthor(), comment: '' });
+  const [typed, setTyped] = useState<Typed>(edited ? {} : { matchers: filter, end: { as: 'duration', text: LASTS }, author: recall(AUTHOR) ?? '', comment: '' });
   const type = (change: Typed) => setTyped((old) => ({ ...old, ...change }));
   const client = useQueryClient();
   const save = useMutation({
-    mutationFn: (draft: SilenceDraft) => askV2<{ silenceID: string }>('silences', { method: 'POST', body: draft }),
+    mutationFn: saveSilence,
     onSuccess: async () => {
-      if (typed.author !== undefined) writeAuthor(typed.author);
+      if (typed.author !== undefined) keep(AUTHOR, typed.author);
       await client.invalidateQueries({ queryKey: ['v2'] });
       onDone();
     },
@@ -72,6 +56,10 @@ export function SilenceForm({ filter, edited, onDone }: { filter: string; edited
           <TextInput label="Your name" value={typed.author ?? edited?.createdBy} onChange={(e) => type({ author: e.currentTarget.value })} w={260} />
           <TextInput label="Comment" value={typed.comment ?? edited?.comment.replace(/\n/g, ' ')} onChange={(e) => type({ comment: e.currentTarget.value })} className="grow" />
         </div>
+        <label className="choice">
+          <input type="checkbox" checked={typed.isUntilResolved ?? isAcknowledgement(edited)} onChange={(e) => type({ isUntilResolved: e.currentTarget.checked })} />
+          Also end it once no firing alert matches
+        </label>
         {typeof matchers !== 'string' && matchers.length > 0 && <Preview path={alertsPath(matchers)} />}
         {save.error && <Fault error={save.error} title="The silence was not saved" />}
         <div style={{ display: 'flex', gap: '0.6rem', alignItems: 'center' }}>

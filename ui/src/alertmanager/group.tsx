@@ -7,7 +7,9 @@ import { isAlarm, RunbookLink } from '../alarms';
 import { LinkThere } from '../clusters/elsewhere';
 import { ago, count, duration } from '../format';
 import { type Column, DataTable, LabelList, Long, Pill } from '../parts';
+import { Acknowledge } from './acknowledge';
 import { silenceLink } from './api';
+import { History } from './history';
 import type { Knowledge } from './knowledge';
 import { Notified } from './notified';
 import { ruleLink } from './source';
@@ -102,7 +104,10 @@ function Notifications({ alert, knowledge }: { alert: Triaged; knowledge: Knowle
       {knowledge && (!alert.isRemote || alert.known) && (
         <>
           {alert.state === 'firing' && <Notified name={alert.labels.alertname ?? ''} known={alert.known} knowledge={knowledge} />}
-          <Link to={link}>Silence</Link>
+          <div className="actions">
+            {alert.known?.status.silencedBy.length === 0 && <Acknowledge alert={alert.known} />}
+            <Link to={link}>Silence</Link>
+          </div>
         </>
       )}
       {alert.isDeliveryUnknown && <Pill>delivery unknown</Pill>}
@@ -175,6 +180,7 @@ export function Group({ of, knowledge, areMany, isOpenAtFirst }: GroupProps) {
       </h2>
       {isOpen && <Expressions sources={[...new Set(alerts.flatMap(({ source }) => source ?? []))]} />}
       {isOpen && <DataTable label={`Alerts of ${name}`} rows={alerts} rowsAtFirst={ROWS} columns={columns} id={(alert) => JSON.stringify([clusterName(alert), alert.labels])} />}
+      {isOpen && sources.some(({ rule }) => !isAlarm(rule)) && <History of={of} />}
     </section>
   );
 }

@@ -4,19 +4,24 @@ import { Link } from 'react-router';
 
 import { duration } from '../format';
 import { Pill } from '../parts';
-import type { Fate, KnownAlert, PlannedGroup } from './api';
+import { type Fate, isAcknowledgement, type KnownAlert, type PlannedGroup } from './api';
 import type { Knowledge } from './knowledge';
 
 export function Notified({ name, known, knowledge }: { name: string; known: KnownAlert | undefined; knowledge: Knowledge }) {
   if (!known) return <Pill>{knowledge.omitted.has(name) ? 'not loaded' : 'not received yet'}</Pill>;
   return knowledge.deliveries(known).map(({ group, fate, hasFailed }) => (
     <div key={group.key + group.receiver} style={{ marginBottom: 4 }}>
-      {group.receiver} {hasFailed ? <Pill tone="bad">failed</Pill> : <Pill tone={TONES[fate.state]}>{NAMES[fate.state]}</Pill>}
+      {group.receiver} {hasFailed ? <Pill tone="bad">failed</Pill> : <Pill tone={TONES[fate.state]}>{isAcknowledged(fate, knowledge) ? 'acknowledged' : NAMES[fate.state]}</Pill>}
       <div className="reason">
         {hasFailed ? <Failures group={group} /> : <Reason fate={fate} mutedBy={group.mutedBy} nextMs={Date.parse(group.nextLookAt)} knowledge={knowledge} />}
       </div>
     </div>
   ));
+}
+
+/** Whether the alert notifies again after it has resolved, although it is silenced now. */
+function isAcknowledged({ state, by = [] }: Fate, knowledge: Knowledge): boolean {
+  return state === 'silenced' && by.every((id) => isAcknowledgement(knowledge.silence(id)));
 }
 
 /** Why the receiver does not know yet, and when it is tried again. */

@@ -7,7 +7,7 @@ import { Link } from 'react-router';
 
 import { useAddressField } from '../address';
 import type { RulesAndAlarms } from '../alarms';
-import { ALERT_LIMIT } from '../alertmanager/api';
+import { ALERT_LIMIT, receiverOfPattern } from '../alertmanager/api';
 import { readFilter } from '../alertmanager/filter';
 import { Group, severityTone } from '../alertmanager/group';
 import { type Knowledge, useKnowledge } from '../alertmanager/knowledge';
@@ -136,7 +136,8 @@ function Filtered({ groups, alerts, knowledge, areMany }: { groups: AlertGroup[]
   const clusters = [...new Set([...alerts.map(clusterName), cluster])].filter(Boolean).toSorted();
   const [text, setText] = useAddressField('filter');
   const [state, setState] = useAddressField('state');
-  const [receiver, setReceiver] = useAddressField('receiver');
+  const [pattern, setPattern] = useAddressField('receiver');
+  const receiver = receiverOfPattern(pattern);
   const [groupsMax, setGroupsMax] = useState(GROUPS);
   const settled = useDeferredValue(text);
   const filter = useMemo(() => readFilter(settled), [settled]);
@@ -153,7 +154,7 @@ function Filtered({ groups, alerts, knowledge, areMany }: { groups: AlertGroup[]
         <NativeSelect label="State" data={STATE_CHOICES} value={state} onChange={(e) => setState(e.currentTarget.value)} />
         {(areMany || cluster) && <NativeSelect label="Cluster" data={[{ value: '', label: 'all' }, ...clusters]} value={cluster} onChange={(e) => setCluster(e.currentTarget.value)} />}
         {receiver && (
-          <Button variant="default" onClick={() => setReceiver('')}>
+          <Button variant="default" onClick={() => setPattern('')}>
             Only receiver {receiver} ×
           </Button>
         )}

@@ -4,7 +4,7 @@ import { Button } from '@mantine/core';
 import { useMutation, useQueryClient } from '@tanstack/react-query';
 import { useSearchParams } from 'react-router';
 
-import { askV2, isMissing, matcherText, type Silence, useV2 } from '../alertmanager/api';
+import { askV2, isAcknowledgement, isMissing, matcherText, type Silence, useV2 } from '../alertmanager/api';
 import { SilenceForm } from '../alertmanager/form';
 import { FailedNotifications } from '../alertmanager/trouble';
 import { type RuleGroup, useApi } from '../api';
@@ -86,7 +86,14 @@ function OtherSilences() {
 const COLUMNS: Column<Silence>[] = [
   {
     title: 'State',
-    cell: ({ status: { state } }) => <Pill tone={state === 'active' ? 'good' : state === 'pending' ? 'warn' : ''}>{state}</Pill>,
+    cell: (silence) => {
+      const { state } = silence.status;
+      return (
+        <>
+          <Pill tone={state === 'active' ? 'good' : state === 'pending' ? 'warn' : ''}>{state}</Pill> {isAcknowledgement(silence) && <Pill>until resolved</Pill>}
+        </>
+      );
+    },
   },
   {
     title: 'Matchers',
