@@ -5,6 +5,7 @@
 
 use tests::harness;
 
+mod acknowledgements;
 mod alarms;
 mod alert_outages;
 mod alert_storm;
@@ -80,6 +81,7 @@ mod request_memory;
 mod restores;
 mod retention_rules;
 mod reused_results;
+mod route_trials;
 mod rule_scope;
 mod rules;
 mod s3;
