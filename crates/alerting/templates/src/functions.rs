@@ -5,6 +5,7 @@ mod builtin;
 mod compare;
 mod elements;
 mod escape;
+mod grafana;
 mod hosts;
 mod humanize;
 mod json;

@@ -3,4 +3,4 @@
 mod html;
 mod limits;
 mod reference;
-mod sample;
+pub(crate) mod sample;

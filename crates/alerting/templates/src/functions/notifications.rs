@@ -1,4 +1,4 @@
-//! The functions for templates of notifications, as in Alertmanager.
+//! The functions for templates of notifications, as in Alertmanager, and two of Mimir's.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use model::encoding::{decode_base64, unescape_query};
 use super::patterns;
 use super::text::{self, OtherLetters};
 use super::{
-    ArgumentKind, CallResult, FunctionArguments, FunctionLibrary, TemplateFunction, humanize, json,
+    ArgumentKind, CallResult, FunctionArguments, FunctionLibrary, TemplateFunction, grafana, humanize, json,
     not_too_deep,
 };
 use crate::format::TEXT_BYTES_MAX;
@@ -90,6 +90,8 @@ static FUNCTIONS: &[TemplateFunction] = &[
         not_too_deep(TemplateValue::list([args.items(0), &args.0[1..]].concat()))
     }),
     TemplateFunction::pure("dict", &[], Some(ArgumentKind::Any), dict),
+    TemplateFunction::pure("grafanaExploreURL", &[ArgumentKind::String; 5], None, grafana::explore_url),
+    TemplateFunction::pure("queryFromGeneratorURL", TEXT, None, grafana::query_from_generator_url),
 ];
 
 /// Joins strings, unless the result would be too long.
