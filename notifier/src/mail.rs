@@ -48,8 +48,14 @@ async fn hand_over(
     {
         let password = email.password.as_ref().and_then(|source| secrets.get(source));
         let missing = || DeliveryVerdict::Refused("a user without a password: set auth_password".to_owned());
-        let credentials = Credentials::new(username.clone(), password.ok_or_else(missing)?.clone());
-        connection.auth(&MECHANISMS, &credentials).await.map_err(failed)?;
+        let password = password.ok_or_else(missing)?;
+        let offers_plain = connection.server_info().supports_auth_mechanism(Mechanism::Plain);
+        // The library cannot name an identity. LOGIN has none, in Alertmanager too.
+        let login = match email.login_with_identity(password).filter(|_| offers_plain) {
+            Some(command) => connection.command(command).await,
+            None => connection.auth(&MECHANISMS, &Credentials::new(username.clone(), password.clone())).await,
+        };
+        login.map_err(failed)?;
     }
     connection.send(&envelope, &mail.message).await.map_err(failed)?;
     // The server has the mail, whatever it answers now.

@@ -362,12 +362,14 @@ async fn relay(listener: TcpListener, greeting: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn mail_authenticates_only_where_the_relay_offers_it() {
-    for (greeting, login) in
-        [("250 relay", None), ("250-relay\r\n250 AUTH PLAIN", Some("AUTH PLAIN AHUAcA=="))]
-    {
+    for (greeting, identity, login) in [
+        ("250 relay", "i", None),
+        ("250-relay\r\n250 AUTH PLAIN", "", Some("AUTH PLAIN AHUAcA==")),
+        ("250-relay\r\n250 AUTH PLAIN", "i", Some("AUTH PLAIN aQB1AHA=")),
+    ] {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
         let integrations = format!(
-            "email_configs: [{{smarthost: '{}', require_tls: false, auth_username: u, auth_password: p, from: n@x, {}}}]",
+            "email_configs: [{{smarthost: '{}', require_tls: false, auth_identity: '{identity}', auth_username: u, auth_password: p, from: n@x, {}}}]",
             listener.local_addr().expect("it is bound"),
             "to: 'a@x (on call),,b@x,{{ .CommonLabels.owner }}', html: '{{ .Nosuch }}'",
         );

@@ -108,6 +108,10 @@ pub struct DayRange {
 enum IntervalError {
     #[error("{} is not a time zone, expected a name like Europe/Berlin", quote(.0))]
     Zone(String),
+    #[error(
+        "Local is not supported, since it may differ between replicas: name the zone, like Europe/Berlin or UTC"
+    )]
+    LocalZone,
     #[error("{} is not a time, expected HH:MM from 00:00 to 24:00", quote(.0))]
     Time(String),
     #[error("{} is not a number", quote(.0))]
@@ -176,6 +180,9 @@ fn build(raw: IntervalKeys, path: &KeyPath, errors: &mut ConfigErrors) -> TimeIn
 }
 
 fn time_zone(name: &str) -> Result<String, IntervalError> {
+    if name == "Local" {
+        return Err(IntervalError::LocalZone);
+    }
     let known = jiff::tz::TimeZone::get(name);
     known.map(|_| name.to_owned()).map_err(|_| IntervalError::Zone(name.to_owned()))
 }

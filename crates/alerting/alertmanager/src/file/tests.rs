@@ -114,6 +114,7 @@ receivers:
   - name: a
 time_intervals:
   - {name: b, time_intervals: [{times: [{start_time: '9:00', end_time: '10:00'}], location: Mars/Base}]}
+  - {name: c, time_intervals: [{location: Local}]}
 inhibit_rules: [{equals: [a]}]
 ",
     )
@@ -135,6 +136,7 @@ inhibit_rules: [{equals: [a]}]
         "receivers[1].name: notification config name \"a\" is not unique",
         "time_intervals[0].time_intervals[0].times[0].start_time: \"9:00\" is not a time",
         "time_intervals[0].time_intervals[0].location: \"Mars/Base\" is not a time zone",
+        "time_intervals[1].time_intervals[0].location: Local is not supported",
         "inhibit_rules[0].equals: unknown key, did you mean \"equal\"?",
     ] {
         assert!(error.contains(part), "{part}\nis not in\n{error}");

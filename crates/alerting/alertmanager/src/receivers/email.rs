@@ -4,6 +4,7 @@ mod message;
 
 use std::collections::BTreeMap;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use config::http_client::{TlsClient, tls_client};
 use config::schema::{ConfigErrors, KeyPath, Redact, SecretText, Section, SpannedText, TlsConfig, given};
 use config::{HttpClient, SecretSource, section};
@@ -72,6 +73,8 @@ pub struct SmtpConfig {
     pub smarthost: SmtpServer,
     /// User name for SMTP authentication, if any.
     pub username: Option<String>,
+    /// The user to act as, if that is another one. Only the mechanism PLAIN can name it.
+    pub identity: Option<String>,
     /// Password for SMTP authentication.
     pub password: Option<SecretSource>,
     /// Whether mail is sent only over TLS.
@@ -80,6 +83,14 @@ pub struct SmtpConfig {
     pub has_implicit_tls: bool,
     /// TLS settings for the mail server.
     pub tls: TlsClient,
+}
+
+impl SmtpConfig {
+    /// Returns the command that logs in with PLAIN (RFC 4616), if there is an identity to act as.
+    pub fn login_with_identity(&self, password: &str) -> Option<String> {
+        let message = format!("{}\0{}\0{password}", self.identity.as_ref()?, self.username.as_ref()?);
+        Some(format!("AUTH PLAIN {}\r\n", BASE64_STANDARD.encode(message)))
+    }
 }
 
 /// Address of an SMTP server.
@@ -173,9 +184,6 @@ pub(super) fn read(
         password.or_else(|| check.inherit(["auth_password", "auth_password_file"], global.password.as_ref()));
     let username = check.show("auth_username", given(keys.auth_username).or(given(usual.smtp_auth_username)));
     let identity = check.show("auth_identity", given(keys.auth_identity).or(given(usual.smtp_auth_identity)));
-    if identity.is_some() && identity != username {
-        check.errors.add(&check.path.key("auth_identity"), "not supported yet, unless it is the user's name");
-    }
     let mut headers = headers(keys.headers, check.path, check.errors);
     let thread =
         thread(keys.threading.unwrap_or_default(), &headers, &check.path.key("threading"), check.errors);
@@ -197,6 +205,7 @@ pub(super) fn read(
             .unwrap_or(smarthost.port == PORT_WITH_TLS),
         smarthost,
         username,
+        identity,
         password,
         tls,
     };
