@@ -115,3 +115,27 @@ fn rules_are_checked_with_the_configuration_and_alone() {
         assert!(output.contains(reason) && output.is_empty() == reason.is_empty(), "{arguments:?}: {output}");
     }
 }
+
+#[test]
+fn relabeling_that_the_built_in_alertmanager_ignores_is_reported() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let relabeling = "alerting:\n  alert_relabel_configs: [{regex: replica, action: labeldrop}]\n";
+    let outside = "  alertmanagers: [{static_configs: [{targets: ['127.0.0.1:9093']}]}]\n";
+    let built_in = "norn: {alertmanager: {config_file: alertmanager.yml}}\n";
+    for (parts, is_reported) in [
+        (&[relabeling][..], true),
+        (&[relabeling, outside], false),
+        (&[relabeling, outside, built_in], true),
+        (&[built_in], false),
+    ] {
+        fs::write(dir.path().join("prometheus.yml"), parts.concat()).expect("a file");
+        let (code, output, errors) =
+            norn(dir.path(), &["check", "config", "--syntax-only", "prometheus.yml"]);
+        assert_eq!(code, Some(0), "{errors}");
+        assert_eq!(
+            output.contains("alert_relabel_configs: has no effect"),
+            is_reported,
+            "{parts:?}: {output}"
+        );
+    }
+}

@@ -63,8 +63,12 @@ pub(crate) fn run(
             warn!(flags = format!("--{}", flags.join(" --")), "flags of {owner} have no effect here");
         }
     }
-    let warnings =
-        settings::validate_own(&settings.config, settings.mode, settings.compactor_flags.as_ref())?;
+    let warnings = settings::validate_own(
+        &settings.config,
+        settings.mode,
+        settings.compactor_flags.as_ref(),
+        settings.alertmanager_file(),
+    )?;
     settings.config.warnings.extend(warnings);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime =

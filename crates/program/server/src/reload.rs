@@ -259,7 +259,9 @@ impl ConfigReloader {
         }
         settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref())?;
         self.features.apply_to(&mut config);
-        let warnings = settings::validate_own(&config, self.mode, self.compactor_flags.as_ref())?;
+        let alertmanager_file = self.alertmanager.as_ref().map(|alertmanager| alertmanager.file.as_path());
+        let warnings =
+            settings::validate_own(&config, self.mode, self.compactor_flags.as_ref(), alertmanager_file)?;
         config.warnings.extend(warnings);
         self.access_file.check_name(&config)?;
         if self.is_agent {

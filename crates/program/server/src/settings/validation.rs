@@ -3,6 +3,8 @@
 //!
 //! The files that a configuration names are opened by the roles that use them. [`validate_named_files`] calls the same functions.
 
+use std::path::Path;
+
 use compactor::CompactorError;
 use config::NornConfig;
 use config::norn::BlockedQuery;
@@ -41,7 +43,7 @@ pub fn validate_file(config: &Config) -> Result<Vec<String>, FatalError> {
     RemoteReceivers::check(&config.remote_write)
         .map_err(|error| FatalError::usage(format!("remote_write: {error}")))?;
     clusters_port::check_config(&config.norn)?;
-    validate(config, CompactorFlags::Unknown)
+    validate(config, CompactorFlags::Unknown, config.norn.alertmanager_file.as_deref())
 }
 
 /// Reads the files that the section `norn` names: bucket, keys, certificates, other clusters and Alertmanager.
@@ -60,24 +62,40 @@ pub fn validate_named_files(norn: &NornConfig) -> Result<(), FatalError> {
     Ok(())
 }
 
-/// Checks the configuration of this process like [`validate_file`]. `compactor_flags` is `None` if it runs no compactor.
+/// Checks the configuration of this process like [`validate_file`]. `compactor_flags` is `None` if it runs no compactor,
+/// and `alertmanager_file` if it knows of no built-in Alertmanager.
 pub(crate) fn validate_own(
     config: &Config,
     mode: ProcessMode,
     compactor_flags: Option<&RetentionFlags>,
+    alertmanager_file: Option<&Path>,
 ) -> Result<Vec<String>, FatalError> {
     if mode.has_querier() {
         clusters_port::check_config(&config.norn)?;
     }
-    validate(config, compactor_flags.map_or(CompactorFlags::Absent, CompactorFlags::Known))
+    validate(config, compactor_flags.map_or(CompactorFlags::Absent, CompactorFlags::Known), alertmanager_file)
 }
 
-fn validate(config: &Config, compactor: CompactorFlags<'_>) -> Result<Vec<String>, FatalError> {
+fn validate(
+    config: &Config,
+    compactor: CompactorFlags<'_>,
+    alertmanager_file: Option<&Path>,
+) -> Result<Vec<String>, FatalError> {
     let mut warnings = Vec::new();
     warnings.extend(validate_retention(config, compactor)?);
     for (index, block) in config.norn.blocked_queries.iter().flatten().enumerate() {
         let cause = find_why_nothing_matches(block, config);
         warnings.extend(cause.map(|cause| format!("norn.blocked_queries[{index}] blocks nothing: {cause}")));
+    }
+    let alerting = &config.alerting;
+    if !alerting.alert_relabel.is_empty()
+        && (alertmanager_file.is_some() || alerting.alertmanagers.is_empty())
+    {
+        warnings.push(
+            "alerting.alert_relabel_configs: has no effect on the built-in Alertmanager, only on those in \
+             alerting.alertmanagers: drop alerts by a route, and change labels in their rules"
+                .to_owned(),
+        );
     }
     Ok(warnings)
 }
