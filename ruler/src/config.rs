@@ -38,6 +38,10 @@ pub struct RulerConfig {
     pub alerts: AlertSettings,
 }
 
+/// How many alerts wait for one Alertmanager by default: as many as the cluster remembers, and twice what one rule may have.
+/// A rule queues all its alerts at once, so a smaller queue would drop the same ones at each resend.
+const QUEUE_CAPACITY: usize = 100_000;
+
 /// How Alertmanagers are found and reached.
 #[derive(Clone, Debug, Default)]
 pub struct AlertmanagerAccess {
@@ -121,6 +125,11 @@ impl Default for AlertSettings {
             grace_ms: 10 * 60_000,
             resend_delay_ms: 60_000,
         };
-        Self { times, queue_capacity: 10_000, external_url: String::new(), external_labels: BTreeMap::new() }
+        Self {
+            times,
+            queue_capacity: QUEUE_CAPACITY,
+            external_url: String::new(),
+            external_labels: BTreeMap::new(),
+        }
     }
 }

@@ -4,6 +4,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use alerts::Alarm;
@@ -40,6 +41,8 @@ pub(super) struct AlertSender {
     pub(super) capacity: usize,
     pub(super) metrics: SenderMetrics,
     queue: Mutex<AlertQueue>,
+    /// Whether the queue has dropped alerts since it was last empty. Only the first time is logged.
+    has_overflowed: AtomicBool,
     wake: Notify,
     /// Whether the last request has to be repeated. It is sent again whenever the queue may have shrunk.
     is_retrying: watch::Sender<bool>,
@@ -70,6 +73,7 @@ impl AlertSender {
             capacity,
             metrics,
             queue: Mutex::default(),
+            has_overflowed: AtomicBool::new(false),
             wake: Notify::new(),
             is_retrying: watch::Sender::default(),
             stop,
@@ -84,6 +88,14 @@ impl AlertSender {
         self.metrics.dropped.inc_by(dropped as u64);
         self.metrics.waiting.set(queue.len() as i64);
         drop(queue);
+        if dropped > 0 && !self.has_overflowed.swap(true, Ordering::Relaxed) {
+            warn!(
+                alertmanager = %self.url,
+                dropped,
+                capacity = self.capacity,
+                "the queue of an Alertmanager is full, so alerts are dropped: raise --alertmanager.notification-queue-capacity"
+            );
+        }
         self.wake.notify_one();
     }
 
@@ -123,6 +135,7 @@ impl AlertSender {
             let batch = self.next_batch(session);
             self.is_retrying.send_replace(is_failing);
             if batch.messages.is_empty() {
+                self.has_overflowed.store(false, Ordering::Relaxed);
                 self.wake.notified().await;
                 continue;
             }
