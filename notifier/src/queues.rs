@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use alertmanager::NotificationPlan;
-use alertmanager_state::LogKey;
+use alertmanager_state::{LogEntry, LogKey};
 use model::TimestampMs;
 use tokio::time::Instant;
 
-use crate::attempts::{DeliveryAttempts, DeliveryFailure, IntegrationStatus};
+use crate::attempts::{DeliveryAttempts, DeliveryFailure, IntegrationStatus, QueuedNotification};
 use crate::delivery::DeliveryResult;
 use crate::response::FailureKind;
 use crate::snapshot::NotifierSnapshot;
@@ -28,6 +28,13 @@ pub(crate) struct IntegrationKey {
 pub(crate) struct PlannedRound {
     pub(crate) snapshot: NotifierSnapshot,
     pub(crate) plan: NotificationPlan,
+}
+
+/// What a plan wants changed in the store, as far as that does not depend on an attempt that is under way.
+pub(crate) struct SettledChanges {
+    pub(crate) log: Vec<(LogKey, LogEntry)>,
+    /// Indexes of the alerts to forget.
+    pub(crate) finished: Vec<usize>,
 }
 
 /// The queues of all integrations.
@@ -59,6 +66,27 @@ impl From<&LogKey> for IntegrationKey {
     }
 }
 
+impl PlannedRound {
+    /// Returns the notifications with these indexes, each with the number of those that have the same route and alert name.
+    fn count_similar(&self, indexes: &[usize]) -> Vec<QueuedNotification<'_>> {
+        let kind = |index: usize| {
+            let due = &self.plan.notifications[index];
+            let name = due.alerts.first().map(|alert| self.snapshot.alerts[*alert].labels.get("alertname"));
+            (self.plan.groups[due.group].route, name)
+        };
+        let mut counts: HashMap<_, usize> = HashMap::new();
+        for &index in indexes {
+            *counts.entry(kind(index)).or_default() += 1;
+        }
+        let queued = |&index: &usize| QueuedNotification {
+            index,
+            due: &self.plan.notifications[index],
+            similar: counts[&kind(index)],
+        };
+        indexes.iter().map(queued).collect()
+    }
+}
+
 impl DeliveryQueues {
     /// Replaces all that waits by the notifications of a plan.
     pub(crate) fn fill(&mut self, round: Arc<PlannedRound>, now: Instant) {
@@ -77,8 +105,7 @@ impl DeliveryQueues {
                 };
                 let mut attempts = removed.remove(&key).unwrap_or_default();
                 let indexes = due.remove(&(receiver_index, position)).unwrap_or_default();
-                let notifications = indexes.into_iter().map(|index| (index, &plan.notifications[index]));
-                self.note_expired(&key, attempts.fill(notifications, now));
+                self.note_expired(&key, attempts.fill(round.count_similar(&indexes), now));
                 self.integrations.insert(key, attempts);
             }
         }
@@ -98,7 +125,7 @@ impl DeliveryQueues {
 
     fn keep_under_way(&mut self, removed: BTreeMap<IntegrationKey, DeliveryAttempts>, now: Instant) {
         for (key, mut attempts) in removed {
-            self.note_expired(&key, attempts.fill(std::iter::empty(), now));
+            self.note_expired(&key, attempts.fill(Vec::new(), now));
             if !attempts.is_empty() {
                 self.integrations.insert(key, attempts);
             }
@@ -109,6 +136,21 @@ impl DeliveryQueues {
         if !kinds.is_empty() {
             self.expired.entry(key.clone()).or_default().extend(kinds);
         }
+    }
+
+    /// Returns the changes of a plan without those of groups that have an attempt under way. If that succeeds, it writes its
+    /// own entry, and its receiver is owed the ends of its alerts.
+    pub(crate) fn settled(&self, plan: &NotificationPlan) -> SettledChanges {
+        let mut under_way: HashSet<(&str, &str)> = HashSet::new();
+        for (key, attempts) in &self.integrations {
+            under_way.extend(attempts.under_way().map(|group| (group, key.receiver.as_str())));
+        }
+        let groups = plan.groups.iter().filter(|group| under_way.contains(&(&group.key, &group.receiver)));
+        let kept: HashSet<usize> =
+            groups.flat_map(|group| &group.alerts).map(|grouped| grouped.alert).collect();
+        let log = plan.log.iter().filter(|(key, _)| !under_way.contains(&(&key.group, &key.receiver)));
+        let finished = plan.finished.iter().copied().filter(|index| !kept.contains(index));
+        SettledChanges { log: log.cloned().collect(), finished: finished.collect() }
     }
 
     /// Takes the notifications for which there is a permit: their plan, and their index in it.

@@ -3,3 +3,4 @@
 mod delivery;
 mod receivers;
 mod secrets;
+mod storms;

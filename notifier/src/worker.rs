@@ -22,7 +22,7 @@ use crate::ends::RuledEnds;
 use crate::log_writer::LogWriter;
 use crate::metrics::{NotifierMetrics, StateLabel};
 use crate::outage::OutageAlarm;
-use crate::queues::{DeliveryQueues, DeliveryReport, PlannedRound};
+use crate::queues::{DeliveryQueues, DeliveryReport, PlannedRound, SettledChanges};
 use crate::setup::NotifierSetup;
 use crate::snapshot::NotifierSnapshot;
 use crate::store::{NotifierStore, StateView};
@@ -50,7 +50,7 @@ pub(crate) struct NotifierWorker {
     /// Sent notifications that are not in the store yet.
     pub(crate) unlogged: BTreeMap<LogKey, LogEntry>,
     pub(crate) silences: SilenceIndex,
-    /// Which groups are done, by the routes of one setup.
+    /// Which groups are done.
     pub(crate) steps: LastSteps,
     /// Raises an alert when the store cannot be written.
     pub(crate) outage: OutageAlarm,
@@ -61,6 +61,7 @@ impl NotifierWorker {
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self) -> Result<(), Infallible> {
         let mut view = self.store.follow();
+        let mut last_setup = Arc::clone(&self.setup.borrow());
         loop {
             let planned_at = Instant::now();
             // In this order: a right that comes from an outage must find the outage's alert.
@@ -72,10 +73,11 @@ impl NotifierWorker {
             self.note_all(back).await;
             // Read only now: a process that has just got the right must see all earlier commits.
             let current = view.borrow_and_update().clone();
-            if self.setup.has_changed().unwrap_or(false) {
-                self.steps = LastSteps::default();
-            }
             let setup = Arc::clone(&self.setup.borrow_and_update());
+            if !may_notify || !Arc::ptr_eq(&setup, &last_setup) {
+                self.steps.note_interruption();
+                last_setup = Arc::clone(&setup);
+            }
             self.count(&current);
             let next = match outage {
                 _ if !may_notify => {
@@ -164,15 +166,15 @@ impl NotifierWorker {
         self.log(Vec::new()).await;
         let now = TimestampMs::now();
         let state = Arc::clone(&view.state);
-        if view.state.has_expired(now) {
-            self.commit(AlertmanagerCommand::Prune { at: now }).await;
-        }
         let planned_at = Instant::now();
         let round = self.plan(view, setup, now).await?;
+        let SettledChanges { log, finished } = self.queues.settled(&round.plan);
+        // Before the deliveries, whose own entries are newer.
+        let is_logged = self.log(log).await;
         self.start_deliveries();
         // An alert's resolution is logged before the alert is removed: in the opposite order it would count as not sent.
-        if self.log(round.plan.log.clone()).await {
-            let finished = || round.plan.finished.iter().map(|index| &round.snapshot.alerts[*index]);
+        if is_logged {
+            let finished = || finished.iter().map(|index| &round.snapshot.alerts[*index]);
             finished().for_each(|alert| self.ends.note_notified(alert));
             let posted = finished().filter(|alert| state.alert(&alert.labels).is_some());
             let labels: Vec<LabelSet> = posted.map(|alert| alert.labels.clone()).collect();
@@ -182,8 +184,20 @@ impl NotifierWorker {
                 }
             }
         }
+        self.prune(round.plan.prune_at).await;
         let next = round.plan.next_look?;
         Some(planned_at + Duration::from_millis(u64::try_from(next - now).unwrap_or(0)))
+    }
+
+    /// Removes what has expired at a time.
+    async fn prune(&self, at: TimestampMs) {
+        let state = Arc::clone(&self.store.follow().borrow().state);
+        if state.has_expired(at) && self.commit(AlertmanagerCommand::Prune { at }).await {
+            let alerts = state.count_abandoned(at);
+            if alerts > 0 {
+                warn!(alerts, "dropped resolved alerts that have waited too long for their notification");
+            }
+        }
     }
 
     /// Plans and fills the queues on a thread of its own: with many alerts that is slow.
@@ -244,6 +258,8 @@ impl NotifierWorker {
         match response.verdict {
             DeliveryVerdict::Taken => {
                 info!(receiver, group = key.group, "notification sent");
+                // An older entry that could not be written must not replace this one.
+                self.unlogged.remove(&key);
                 return (!is_logged).then_some((key, entry));
             }
             DeliveryVerdict::Busy(reason) => warn!(

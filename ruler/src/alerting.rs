@@ -409,9 +409,9 @@ async fn report_ends(
     if ends.is_empty() {
         return Ok(());
     }
-    // Without any notifier, old entries would pile up.
-    let prune = AlertmanagerCommand::Prune { at };
-    for command in std::iter::once(prune).chain(AlertmanagerCommand::put_alerts(ends)) {
+    // Without any notifier, old entries would pile up. A notifier knows which of them are still needed.
+    let prune = (!is_notifying).then_some(AlertmanagerCommand::Prune { at });
+    for command in prune.into_iter().chain(AlertmanagerCommand::put_alerts(ends)) {
         if let (_, Err(reason)) = session.change_notifications(&command).await? {
             warn!(group, error = %reason, "cannot store resolved alerts for notifiers");
         }

@@ -1,10 +1,11 @@
 //! The order and the pace of one integration's attempts, in made-up time.
 
-use std::ops::Range;
+use std::collections::BTreeSet;
 
 use alertmanager::NotificationReason;
 use alertmanager_state::{LogEntry, LogKey};
 
+use super::order::QUEUED_MAX;
 use super::*;
 use crate::response::DeliveryResponse;
 
@@ -15,6 +16,8 @@ struct TestedIntegration {
     began: Instant,
     step: TimestampMs,
     expired: Vec<FailureKind>,
+    /// The group that no other one is similar to.
+    rare: Option<usize>,
 }
 
 impl TestedIntegration {
@@ -25,6 +28,7 @@ impl TestedIntegration {
             began: Instant::now(),
             step: TimestampMs(0),
             expired: Vec::new(),
+            rare: None,
         }
     }
 
@@ -33,7 +37,7 @@ impl TestedIntegration {
     }
 
     /// Takes up a plan, and returns the groups that start.
-    fn plan(&mut self, groups: Range<usize>, second: u64) -> Vec<usize> {
+    fn plan(&mut self, groups: impl IntoIterator<Item = usize>, second: u64) -> Vec<usize> {
         let due = |group: usize| DueNotification {
             group,
             receiver: 0,
@@ -54,8 +58,13 @@ impl TestedIntegration {
             },
             idempotency_key: String::new(),
         };
-        self.planned = groups.map(due).collect();
-        let expired = self.attempts.fill(self.planned.iter().enumerate(), self.at(second));
+        self.planned = groups.into_iter().map(due).collect();
+        let queued = self.planned.iter().enumerate().map(|(index, due)| QueuedNotification {
+            index,
+            due,
+            similar: if self.rare == Some(due.group) { 1 } else { self.planned.len() },
+        });
+        let expired = self.attempts.fill(queued.collect(), self.at(second));
         self.expired.extend(expired);
         self.start(second)
     }
@@ -84,15 +93,64 @@ fn busy() -> DeliveryVerdict {
 }
 
 #[test]
-fn the_oldest_goes_first_and_a_failed_one_goes_behind() {
+fn the_oldest_and_the_rarest_or_newest_take_turns() {
     let mut tested = TestedIntegration::new();
-    let last = 1 + PERMITS;
-    assert_eq!(tested.plan(1..last + 1, 0), Vec::from_iter(1..last));
-    assert_eq!(tested.plan(0..last + 1, 1), NONE);
-    assert_eq!(tested.end(1, DeliveryVerdict::Taken, 1), [last], "group 0 sorts first, but is younger");
-    assert_eq!(tested.end(2, busy(), 1), NONE, "a failure keeps its place until the next plan");
-    assert_eq!(tested.plan(0..last + 1, 5), [0]);
-    assert_eq!(tested.end(3, DeliveryVerdict::Taken, 5), [2]);
+    assert_eq!(tested.plan(0..100, 0), Vec::from_iter(0..PERMITS));
+    tested.rare = Some(100);
+    assert_eq!(tested.plan(0..101, 1), NONE);
+    assert_eq!(tested.plan(0..103, 2), NONE);
+    let started = [0, 1, 2, 3, 4].map(|group| tested.end(group, DeliveryVerdict::Taken, 2));
+    assert_eq!(started, [[PERMITS], [100], [PERMITS + 1], [101], [PERMITS + 2]]);
+    assert_eq!(tested.end(5, busy(), 2), NONE, "a failure keeps its permit until the next plan");
+}
+
+#[test]
+fn pauses_differ_by_group_and_repeat() {
+    let pause = Duration::from_secs(10);
+    let pauses = |()| (0..100).map(|group| shorten(pause, &group.to_string())).collect::<Vec<_>>();
+    assert_eq!(pauses(()), pauses(()));
+    let seconds: BTreeSet<u64> = pauses(()).iter().map(Duration::as_secs).collect();
+    assert_eq!(Vec::from_iter(seconds), [5, 6, 7, 8, 9]);
+}
+
+/// Plans each second. Returns how many seconds a storm takes, and how many attempts, if the service accepts `limit` messages in
+/// each period.
+fn send_storm(groups: usize, limit: usize, period: u64, retry_after: Option<Duration>) -> (u64, usize) {
+    let mut tested = TestedIntegration::new();
+    let mut due: BTreeSet<usize> = (0..groups).collect();
+    let mut accepted = 0;
+    let mut attempts = 0;
+    for second in 0..10_000 {
+        accepted = if second % period == 0 { 0 } else { accepted };
+        let mut under_way = tested.plan(due.clone(), second);
+        while let Some(group) = under_way.pop() {
+            attempts += 1;
+            let response = if accepted < limit {
+                accepted += 1;
+                due.remove(&group);
+                DeliveryVerdict::Taken.into()
+            } else {
+                DeliveryResponse { retry_after, ..busy().into() }
+            };
+            under_way.extend(tested.end(group, response, second));
+        }
+        if due.is_empty() {
+            return (second, attempts);
+        }
+    }
+    panic!("{} groups are left", due.len());
+}
+
+#[test]
+fn a_storm_is_sent_at_the_rate_that_the_service_allows() {
+    for retry_after in [None, Some(Duration::from_secs(1))] {
+        for (groups, limit, period) in [(100, 5, 1), (60, 1, 1), (1000, 50, 1), (200, 120, 60)] {
+            let (seconds, attempts) = send_storm(groups, limit, period, retry_after);
+            let needed = (groups - 1) as u64 / limit as u64 * period;
+            assert!(seconds <= needed + 3, "{groups} took {seconds} s, not {needed}, with {retry_after:?}");
+            assert!(attempts <= 10 * groups, "{groups} took {attempts} attempts with {retry_after:?}");
+        }
+    }
 }
 
 #[test]
@@ -109,7 +167,7 @@ fn what_does_not_fit_into_the_queue_comes_with_a_later_plan() {
 }
 
 #[test]
-fn retry_after_pauses_all_groups_which_then_go_one_by_one() {
+fn retry_after_pauses_all_groups_and_then_each_delivery_adds_a_permit() {
     let mut tested = TestedIntegration::new();
     assert_eq!(tested.plan(0..1, 0), [0]);
     tested.end(0, DeliveryResponse { retry_after: Some(Duration::from_secs(30)), ..busy().into() }, 0);
@@ -117,8 +175,8 @@ fn retry_after_pauses_all_groups_which_then_go_one_by_one() {
     assert_eq!(tested.attempts.next(), Some(tested.at(30)));
     assert_eq!(tested.failure(29), Some(("down".to_owned(), Some(TimestampMs(1000)))));
     assert_eq!(tested.plan(0..3, 30), [0]);
-    assert_eq!(tested.end(0, DeliveryVerdict::Taken, 30), [1]);
-    assert_eq!(tested.end(1, DeliveryVerdict::Taken, 30), [2]);
+    assert_eq!(tested.end(0, DeliveryVerdict::Taken, 30), [1, 2]);
+    assert_eq!(tested.end(1, DeliveryVerdict::Taken, 30), NONE);
     assert_eq!(tested.end(2, DeliveryVerdict::Taken, 30), NONE);
     assert_eq!(tested.plan(0..0, 31), NONE);
     assert_eq!(tested.plan(3..5, 32), [3, 4]);
@@ -134,7 +192,7 @@ fn failures_say_why_and_when_it_is_tried_again() {
     tested.end(1, DeliveryVerdict::Refused("not like this".to_owned()), 7);
     let failures: HashMap<_, _> = tested.attempts.failures(tested.at(7), TimestampMs(500)).collect();
     let display = |group| failures.get(group).map(|failure| (failure.reason.as_str(), failure.again_at));
-    assert_eq!(display("0"), Some(("down", Some(TimestampMs(1500)))));
+    assert!(matches!(display("0"), Some(("down", Some(TimestampMs(1000..=1500))))), "{failures:?}");
     assert_eq!(display("1"), Some(("not like this", None)));
     assert_eq!(display("2"), None);
     assert_eq!(tested.plan(0..3, 8), [0]);
@@ -152,12 +210,12 @@ fn a_notification_expires_once_however_often_it_was_retried() {
     tested.end(0, server_error(), 0);
     tested.end(1, server_error(), 0);
     tested.end(2, DeliveryVerdict::Refused("counted at once".to_owned()), 0);
-    assert_eq!(tested.plan(0..4, 1), [0, 1]);
+    assert_eq!(tested.plan(0..4, 1).len(), 2);
     tested.end(0, server_error(), 1);
     tested.end(1, DeliveryVerdict::Taken, 1);
     assert_eq!(tested.expired, []);
     tested.step = TimestampMs(1);
-    assert_eq!(tested.plan(0..4, 9), [0, 1, 2]);
+    assert_eq!(tested.plan(0..4, 9).len(), 3);
     assert_eq!(tested.expired, [FailureKind::Server], "group 0; group 3 is still in flight");
     tested.end(3, DeliveryResponse { kind: FailureKind::Timeout, ..busy().into() }, 9);
     tested.plan(0..3, 9);

@@ -65,9 +65,10 @@ impl ClusterStore {
                 return None;
             }
         };
-        // This command follows everything that other processes committed while they had the right.
+        // This command follows everything that other processes committed while they had the right. It removes nothing: only a
+        // plan knows what is still needed.
         let (_, is_displayed) =
-            self.change(&AlertmanagerCommand::Prune { at: TimestampMs::now() }).await.ok()?;
+            self.change(&AlertmanagerCommand::Prune { at: TimestampMs::ZERO }).await.ok()?;
         is_displayed.then_some(lease)
     }
 }

@@ -3,6 +3,7 @@
 //! A group is flushed in steps: first `group_wait` after its first alert, then each `group_interval` after its last
 //! notification. What is due follows from the state at the last step, so every replica gets the same plan, however often it
 //! plans, until the log records the notification. A failed notification therefore stays due until the next step replaces it.
+//! Only silences, inhibition and time intervals are also read at the present time, so that they stop what has not been sent.
 //! The earlier state of an alert that ended and fires again is not known, so the active notifier remembers finished steps in
 //! [`LastSteps`]. Without that memory, after a fail-over, such an alert may be notified before the next step.
 //!
@@ -10,19 +11,26 @@
 
 mod dedup;
 mod group;
+mod members;
 mod steps;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
-use alertmanager_state::{AlertFingerprint, AlertmanagerState, LogEntry, LogKey, PostedAlert, SilenceId};
+use alertmanager_state::{
+    AlertFingerprint, AlertmanagerState, LogEntry, LogKey, PostedAlert, RESOLVED_KEPT_MS, SilenceId,
+};
 use model::{LabelSet, TimestampMs};
 
+use self::dedup::DueAlerts;
 use self::group::GroupDraft;
 pub use self::steps::LastSteps;
 use crate::file::AlertmanagerConfig;
 use crate::inhibition::{AlertOwners, InhibitionIndex};
 use crate::routing::RoutingTree;
 use crate::silence_index::SilenceIndex;
+
+/// How long the end of an alert waits for a muted time interval to be over.
+const MUTED_END_KEPT_MS: i64 = 7 * 24 * 3_600_000;
 
 /// The inputs of a plan.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +56,8 @@ pub struct PlannerInput<'a> {
 /// Notifications that are due, and when to plan next.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NotificationPlan {
+    /// The time for which it was made.
+    pub planned_at: TimestampMs,
     /// All groups, ordered by their labels and receivers.
     pub groups: Vec<AlertGroup>,
     /// The notifications that are due.
@@ -56,6 +66,9 @@ pub struct NotificationPlan {
     pub log: Vec<(LogKey, LogEntry)>,
     /// Indexes of resolved alerts that need no further notification.
     pub finished: Vec<usize>,
+    /// The time for which expired data may be removed, after `log` is committed. It lags behind while ends wait for a muted
+    /// time interval, which may be longer than the state keeps them.
+    pub prune_at: TimestampMs,
     /// When something may be due next, unless the state changes; `None` without alerts.
     pub next_look: Option<TimestampMs>,
 }
@@ -65,6 +78,8 @@ pub struct NotificationPlan {
 pub struct AlertGroup {
     /// The index of its route.
     pub route: usize,
+    /// The name of its receiver.
+    pub receiver: String,
     /// The labels that its alerts share and are grouped by.
     pub labels: LabelSet,
     /// Its key, equal to Alertmanager's.
@@ -159,39 +174,50 @@ pub struct DueNotification {
 /// Makes the plan for a time.
 pub fn plan(look: &PlannerInput<'_>) -> NotificationPlan {
     let inhibitors = InhibitionIndex::new(&look.config.inhibit_rules, look.alerts, look.owners);
-    let mut members: HashMap<(usize, LabelSet), Vec<usize>> = HashMap::new();
-    for (index, alert) in look.alerts.iter().enumerate() {
-        for route in look.routes.for_alert(&alert.labels) {
-            let labels = look.routes.route(route).group_labels(&alert.labels);
-            members.entry((route, labels)).or_default().push(index);
-        }
-    }
-    let mut drafts: Vec<GroupDraft> = members
-        .into_iter()
-        .map(|((route, labels), alerts)| GroupDraft::new(look, &inhibitors, route, labels, alerts))
-        .collect();
-    drafts.sort_by(|left, right| left.compare(right, look));
-    let mut plan = NotificationPlan::default();
-    let mut keys = HashSet::new();
-    let mut is_open = vec![false; look.alerts.len()];
+    let fingerprints: Vec<AlertFingerprint> =
+        look.alerts.iter().map(|alert| AlertFingerprint::from_labels(&alert.labels)).collect();
+    let groups = members::find(look, &fingerprints).into_iter();
+    let mut drafts: Vec<GroupDraft> =
+        groups.filter_map(|members| GroupDraft::new(look, &inhibitors, &fingerprints, members)).collect();
+    drafts.sort_by(GroupDraft::compare);
+    let mut plan =
+        NotificationPlan { planned_at: look.now, prune_at: look.now, ..NotificationPlan::default() };
+    let mut notified_keys = HashSet::new();
+    let mut logged_keys = HashSet::new();
+    let mut is_needed = vec![false; look.alerts.len()];
     for mut draft in drafts {
-        let was_done = look.steps.has(&draft.group);
-        let due_alerts = dedup::find(look, &draft, plan.groups.len());
-        draft.group.is_done = draft.group.flushed_at.is_some()
-            && due_alerts.notifications.is_empty()
-            && due_alerts.log.is_empty();
-        let open = draft.open_alerts(look, !due_alerts.notifications.is_empty(), was_done);
-        open.for_each(|index| is_open[index] = true);
+        let due =
+            if draft.was_done { DueAlerts::default() } else { dedup::find(look, &draft, plan.groups.len()) };
+        let is_due = !due.notifications.is_empty();
+        draft.group.is_done = draft.group.flushed_at.is_some() && !is_due && due.log.is_empty();
+        for alert in &draft.alerts {
+            is_needed[alert.index] |= draft.needs(look, alert, is_due);
+        }
+        plan.prune_at = plan.prune_at.min(find_prune_time(look, &draft));
         // Identical routes have groups with equal keys: only one of them notifies, since they share one log entry.
         plan.notifications
-            .extend(due_alerts.notifications.into_iter().filter(|due| keys.insert(due.key.clone())));
-        plan.log.extend(due_alerts.log.into_iter().filter(|(key, _)| keys.insert(key.clone())));
+            .extend(due.notifications.into_iter().filter(|due| notified_keys.insert(due.key.clone())));
+        let log = due.log.into_iter().chain(dedup::renew(look, &draft));
+        plan.log.extend(log.filter(|(key, _)| logged_keys.insert(key.clone())));
         let next = draft.group.next_flush;
         plan.next_look = Some(plan.next_look.map_or(next, |earlier| earlier.min(next)));
         plan.groups.push(draft.group);
     }
-    plan.finished = (0..look.alerts.len()).filter(|index| !is_open[*index]).collect();
+    plan.finished = (0..look.alerts.len()).filter(|index| !is_needed[*index]).collect();
     plan
+}
+
+/// Returns the latest time for which pruning keeps the ends that a group owes its receiver.
+fn find_prune_time(look: &PlannerInput<'_>, draft: &GroupDraft<'_>) -> TimestampMs {
+    let route = look.routes.route(draft.group.route);
+    // The route need not be muted now: the ends still have to be delivered afterwards.
+    if route.mute_time_intervals.is_empty() && route.active_time_intervals.is_empty() {
+        return look.now;
+    }
+    let owed = draft.alerts.iter().filter(|alert| alert.is_resolved && draft.owes_end(look, alert));
+    let ends = owed.map(|alert| look.alerts[alert.index].known_end());
+    let oldest = ends.filter(|end| look.now.ms_since(*end) < MUTED_END_KEPT_MS).min();
+    oldest.map_or(look.now, |end| end.saturating_add(RESOLVED_KEPT_MS - 1))
 }
 
 #[cfg(test)]

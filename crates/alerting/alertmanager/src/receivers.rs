@@ -186,6 +186,11 @@ pub trait Integration: std::fmt::Debug + Send + Sync {
         false
     }
 
+    /// Returns whether the service keeps one incident for each group, which a message without firing alerts closes.
+    fn has_incidents(&self) -> bool {
+        false
+    }
+
     /// Returns whether an error response with a status below 500 is temporary, so that a retry may succeed.
     fn is_retryable(&self, status: u16, _response: &str) -> bool {
         status == 429

@@ -44,8 +44,10 @@ pub struct CompiledRoute {
 /// The whole tree.
 #[derive(Clone, Debug)]
 pub struct RoutingTree {
-    /// Each route comes after its children; the root is the last.
+    /// Each route comes after its children. After the root comes a route for each receiver, which no alert matches: it stands
+    /// for the routes that a reload has removed.
     routes: Vec<CompiledRoute>,
+    root: usize,
 }
 
 impl RoutingTree {
@@ -66,8 +68,12 @@ impl RoutingTree {
             continues: false,
             below: Vec::new(),
         };
-        add(&mut routes, config, &config.route, &root);
-        Self { routes }
+        let root = add(&mut routes, config, &config.route, &root);
+        let removed = CompiledRoute { below: Vec::new(), ..routes[root].clone() };
+        routes.extend(
+            (0..config.receivers.len()).map(|receiver| CompiledRoute { receiver, ..removed.clone() }),
+        );
+        Self { routes, root }
     }
 
     /// Returns a route by its index.
@@ -78,8 +84,15 @@ impl RoutingTree {
     /// Returns the indexes of the routes that match an alert, in the order of the file. There is at least one.
     pub fn for_alert(&self, labels: &LabelSet) -> Vec<usize> {
         let mut found = Vec::new();
-        self.find(self.routes.len() - 1, labels, &mut found);
+        self.find(self.root, labels, &mut found);
         found
+    }
+
+    /// Returns the index of the route that had this key and receiver before a reload. If it is gone, that of one with the
+    /// root's settings.
+    pub(crate) fn find_former(&self, key: &str, receiver: usize) -> usize {
+        let kept = self.routes.iter().position(|route| route.receiver == receiver && route.key == key);
+        kept.unwrap_or(self.root + 1 + receiver)
     }
 
     /// Adds the routes that match an alert; returns whether there is one.
@@ -152,6 +165,22 @@ impl CompiledRoute {
     }
 }
 
+/// Returns the route's key and the labels that a group's key was made of. `alert` has the labels of one of its alerts.
+pub(crate) fn split_group_key<'a>(key: &'a str, alert: &LabelSet) -> Option<(&'a str, LabelSet)> {
+    let mut rest = key.strip_suffix('}')?;
+    let mut labels = Vec::new();
+    let pairs: Vec<(&str, &str)> = alert.iter().collect();
+    // Names are not quoted, so the key is compared with the alert's labels rather than parsed.
+    for (name, value) in pairs.into_iter().rev() {
+        let Some(before) = rest.strip_suffix(&format!("{name}={}", quote(value))) else { continue };
+        if let Some(before) = before.strip_suffix(", ").or(before.ends_with(":{").then_some(before)) {
+            labels.push((name, value));
+            rest = before;
+        }
+    }
+    Some((rest.strip_suffix(":{")?, LabelSet::from_pairs(labels)))
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -183,7 +212,12 @@ receivers: [{name: root}, {name: a}, {name: page}]
         let labels = LabelSet::from_pairs(labels.iter().copied());
         let keys = routes.for_alert(&labels).into_iter().map(|index| {
             let route = routes.route(index);
-            format!("{} {}", route.receiver, route.group_key(&route.group_labels(&labels)))
+            let key = route.group_key(&route.group_labels(&labels));
+            assert_eq!(
+                split_group_key(&key, &labels),
+                Some((route.key.as_str(), route.group_labels(&labels)))
+            );
+            format!("{} {key}", route.receiver)
         });
         assert_eq!(keys.collect::<Vec<_>>(), expected, "{labels}");
     }
@@ -191,6 +225,7 @@ receivers: [{name: root}, {name: a}, {name: page}]
     #[test]
     fn the_first_route_that_matches_gets_the_alert() {
         check(&[("alertname", "x")], &[r#"0 {}:{alertname="x"}"#]);
+        check(&[("alertname", ":{, }"), ("name", ":{, }")], &[r#"0 {}:{alertname=":{, }"}"#]);
         check(
             &[("alertname", "x"), ("team", "a")],
             &[r#"1 {}/{team="a"}:{}"#, r#"0 {}/{team=~"a|b"}:{alertname="x", team="a"}"#],

@@ -21,4 +21,6 @@ pub use error::{InputError, MatcherError, StateError};
 pub use log::{LogEntry, LogKey, sorted_fingerprints};
 pub use matchers::{AlertMatcher, ParsedMatchers, parse_matcher, parse_matchers};
 pub use silence::{SilenceDraft, SilenceId, SilenceMatcher, SilenceState, StoredSilence};
-pub use state::{ALERTS_MAX, AlertmanagerState, CommandResult, SILENCES_MAX, StateSnapshot};
+pub use state::{
+    ALERTS_MAX, AlertmanagerState, CommandResult, RESOLVED_KEPT_MS, SILENCES_MAX, StateSnapshot,
+};

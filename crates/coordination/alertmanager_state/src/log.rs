@@ -22,7 +22,7 @@ pub struct LogKey {
 pub struct LogEntry {
     /// The alerts that were notified as firing.
     pub firing: Vec<AlertFingerprint>,
-    /// The alerts that were notified as resolved.
+    /// The alerts that were notified as resolved, and the marks of [`LogEntry::with_left_out`].
     pub resolved: Vec<AlertFingerprint>,
     /// The time for which the group was flushed: the next flush is `group_interval` later.
     pub flushed_at: TimestampMs,
@@ -36,10 +36,28 @@ impl LogEntry {
         alerts.iter().all(|alert| self.firing.binary_search(alert).is_ok())
     }
 
-    /// Returns whether all of these alerts were notified as resolved.
-    pub fn has_all_resolved(&self, alerts: &[AlertFingerprint]) -> bool {
-        alerts.iter().all(|alert| self.resolved.binary_search(alert).is_ok())
+    /// Returns the entry with alerts that an earlier notification had as firing, and this one left out because they are muted.
+    ///
+    /// Their ends are still to be notified, but they count as new once they are no longer muted. Each is marked in `resolved` by
+    /// its inverted fingerprint. That names no alert, so a release that does not know of marks acts as it always did.
+    #[must_use]
+    pub fn with_left_out(self, alerts: impl Iterator<Item = AlertFingerprint>) -> Self {
+        Self { resolved: sorted_fingerprints(self.resolved.into_iter().chain(alerts.map(invert))), ..self }
     }
+
+    /// Returns whether an alert was notified as firing, and not yet as resolved.
+    pub fn is_open(&self, alert: AlertFingerprint) -> bool {
+        self.firing.binary_search(&alert).is_ok() || self.resolved.binary_search(&invert(alert)).is_ok()
+    }
+
+    /// Returns the fingerprints of all open alerts, among some that name no alert.
+    pub fn possibly_open(&self) -> impl Iterator<Item = AlertFingerprint> {
+        self.firing.iter().copied().chain(self.resolved.iter().copied().map(invert))
+    }
+}
+
+fn invert(alert: AlertFingerprint) -> AlertFingerprint {
+    AlertFingerprint(!alert.0)
 }
 
 /// Returns the fingerprints of alerts, sorted as the log has them.

@@ -32,7 +32,7 @@ const LOGGED_ALERTS_MAX: usize = 4_000_000;
 /// How long a silence is shown after it ended.
 const SILENCE_KEPT_MS: i64 = 120 * 3_600_000;
 /// How long a resolved alert is kept if it cannot be notified.
-const RESOLVED_KEPT_MS: i64 = 24 * 3_600_000;
+pub const RESOLVED_KEPT_MS: i64 = 24 * 3_600_000;
 
 /// The result of an applied command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,6 +140,11 @@ impl AlertmanagerState {
         self.log.values().any(|entry| entry.expires_at <= at)
             || self.silences.values().any(|silence| is_old(silence, at))
             || self.alerts.values().any(|alert| is_abandoned(alert, at))
+    }
+
+    /// Returns how many resolved alerts [`AlertmanagerCommand::Prune`] would remove.
+    pub fn count_abandoned(&self, at: TimestampMs) -> usize {
+        self.alerts.values().filter(|alert| is_abandoned(alert, at)).count()
     }
 
     fn put_alerts(&mut self, alerts: Vec<PostedAlert>) -> Result<CommandResult, StateError> {

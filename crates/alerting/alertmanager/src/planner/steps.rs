@@ -1,26 +1,44 @@
-//! Tracks which groups have nothing left to do until their next flush.
+//! What the active notifier remembers between plans: which groups have nothing left to do until their next flush.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 
-use model::{LabelSet, TimestampMs};
+use model::TimestampMs;
 
-use super::{AlertGroup, NotificationPlan};
+use super::{AlertGroup, NotificationPlan, PlannerInput};
 
-/// For each group that is done with its last step: the time of that step. Valid only for the routes of one configuration.
+/// The steps that are done. They stay valid across reloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LastSteps(HashMap<(usize, LabelSet), TimestampMs>);
+pub struct LastSteps {
+    /// The key of a group, the name of its receiver, and the time of its step.
+    done: HashSet<(String, String, TimestampMs)>,
+    /// The time of the first plan since the last reload or fail-over.
+    started_at: Option<TimestampMs>,
+}
 
 impl LastSteps {
     /// Records the steps of a plan's groups, and forgets those that are gone.
     pub fn note(&mut self, plan: &NotificationPlan) {
-        let done = plan.groups.iter().filter(|group| group.is_done);
-        self.0 =
-            done.filter_map(|group| Some(((group.route, group.labels.clone()), group.flushed_at?))).collect();
+        self.done = plan.groups.iter().filter(|group| group.is_done).filter_map(step_of).collect();
+        self.started_at.get_or_insert(plan.planned_at);
+    }
+
+    /// Records that the configuration was replaced, or that another process may have notified meanwhile.
+    pub fn note_interruption(&mut self) {
+        self.started_at = None;
     }
 
     /// Returns whether a group is done with its last step.
     pub(super) fn has(&self, group: &AlertGroup) -> bool {
-        group.flushed_at.is_some()
-            && self.0.get(&(group.route, group.labels.clone())).copied() == group.flushed_at
+        step_of(group).is_some_and(|step| self.done.contains(&step))
     }
+
+    /// Returns the time of the last reload or fail-over. A step before it may be planned for the second time.
+    pub(super) fn interrupted_at(&self, look: &PlannerInput<'_>) -> TimestampMs {
+        self.started_at.unwrap_or(look.now)
+    }
+}
+
+fn step_of(group: &AlertGroup) -> Option<(String, String, TimestampMs)> {
+    let flushed_at = group.flushed_at?;
+    Some((group.key.clone(), group.receiver.clone(), flushed_at))
 }

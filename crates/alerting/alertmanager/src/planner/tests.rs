@@ -1,5 +1,8 @@
 //! Compares the planner with a naive model: one group with a timer, as Alertmanager runs it.
 
+mod ends;
+mod reloads;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -29,6 +32,8 @@ receivers:
     webhook_configs: [{{url: 'http://a'}}]
   - name: b
     webhook_configs: [{{url: 'http://b', send_resolved: false}}]
+  - name: pager
+    pagerduty_configs: [{{routing_key: key}}]
   - name: nobody
 "
     );
@@ -39,12 +44,24 @@ receivers:
 /// A notification: its time, the firing alerts, and the resolved ones.
 type Notified = (i64, Vec<String>, Vec<String>);
 
+/// A notification as its receiver got it.
+#[derive(Debug, PartialEq)]
+struct SentMessage {
+    key: LogKey,
+    sent_at: i64,
+    firing: Vec<String>,
+    resolved: Vec<String>,
+    /// Whether its firing alerts were firing when it was sent, and neither silenced nor inhibited.
+    is_about_audible_alerts: bool,
+}
+
 struct PlannerWorld {
     config: AlertmanagerConfig,
     routes: RoutingTree,
     state: AlertmanagerState,
     silences: SilenceIndex,
     steps: LastSteps,
+    sent: Vec<SentMessage>,
 }
 
 impl PlannerWorld {
@@ -57,7 +74,23 @@ impl PlannerWorld {
             state: AlertmanagerState::default(),
             silences: SilenceIndex::default(),
             steps: LastSteps::default(),
+            sent: Vec::new(),
         }
+    }
+
+    fn reload(&mut self, more: &str) {
+        self.config = config(more);
+        self.routes = RoutingTree::new(&self.config);
+        self.steps.note_interruption();
+    }
+
+    /// Looks at each of these times, and returns the notifications as `step: firing / resolved`.
+    fn run(&mut self, times: impl IntoIterator<Item = i64>) -> Vec<String> {
+        let notified = times.into_iter().flat_map(|now| self.look(now));
+        let words = |(at, firing, resolved)| {
+            [vec![format!("{at}:")], firing, vec!["/".to_owned()], resolved].concat()
+        };
+        notified.map(|notified| words(notified).join(" ")).collect()
     }
 
     fn apply(&mut self, command: AlertmanagerCommand) {
@@ -94,7 +127,7 @@ impl PlannerWorld {
         };
         let mut id = [0; 16];
         id[..8].copy_from_slice(&now.to_le_bytes());
-        id[8] = name.as_bytes()[0];
+        id[8..8 + name.len()].copy_from_slice(name.as_bytes());
         self.apply(AlertmanagerCommand::PutSilence {
             edited: None,
             new_id: SilenceId(id),
@@ -137,11 +170,34 @@ impl PlannerWorld {
                 due.alerts.iter().partition(|index| known[**index].known_end() <= at);
             (at.0, firing.iter().map(name).collect(), over.iter().map(name).collect())
         });
-        let notified = notified.collect();
-        let log = plan.notifications.into_iter().map(|due| (due.key, due.entry)).chain(plan.log).collect();
+        let notified: Vec<Notified> = notified.collect();
+        let alerts: Vec<&PostedAlert> = known.iter().map(|alert| &**alert).collect();
+        let inhibitors = InhibitionIndex::new(&self.config.inhibit_rules, &alerts, None);
+        let is_audible = |alert: &PostedAlert| {
+            !alert.is_resolved(plan.planned_at)
+                && self.silences.silenced_by(&alert.labels, plan.planned_at).is_empty()
+                && inhibitors.inhibited_by(&alert.labels, plan.planned_at).is_none()
+        };
+        for (due, (_, firing, resolved)) in plan.notifications.iter().zip(notified.clone()) {
+            let is_about_audible_alerts =
+                due.alerts.iter().all(|index| resolved.contains(&name(index)) || is_audible(alerts[*index]));
+            self.sent.push(SentMessage {
+                key: due.key.clone(),
+                sent_at: now,
+                firing,
+                resolved,
+                is_about_audible_alerts,
+            });
+        }
+        let log = plan
+            .log
+            .into_iter()
+            .chain(plan.notifications.into_iter().map(|due| (due.key, due.entry)))
+            .collect();
         self.apply(AlertmanagerCommand::Log(log));
         let labels = plan.finished.iter().map(|index| known[*index].labels.clone()).collect();
         self.apply(AlertmanagerCommand::ForgetAlerts { labels, at: TimestampMs(now) });
+        self.apply(AlertmanagerCommand::Prune { at: plan.prune_at });
         notified
     }
 }
@@ -152,7 +208,10 @@ struct GroupModel {
     next: Option<i64>,
     alerts: BTreeMap<&'static str, i64>,
     silenced_until: BTreeMap<&'static str, i64>,
-    log: Option<(Vec<String>, Vec<String>, i64)>,
+    /// The firing alerts of the last notification, and its time.
+    log: Option<(Vec<String>, i64)>,
+    /// The alerts whose end is owed. Alertmanager has no such list; see the table of differences.
+    open: Vec<String>,
 }
 
 impl GroupModel {
@@ -174,20 +233,15 @@ impl GroupModel {
             found.map(|(name, _)| (*name).to_owned()).collect()
         };
         let firing = names(&|name, ends_at| ends_at > now && !is_silenced(name));
-        let resolved = names(&|name, ends_at| ends_at <= now && !is_silenced(name));
-        let ended_in_silence = names(&|name, ends_at| ends_at <= now && is_silenced(name));
-        let is_subset = |some: &[String], all: &[String]| some.iter().all(|name| all.contains(name));
-        let is_due = match &self.log {
-            None => !firing.is_empty(),
-            Some((known, _, _)) if !is_subset(&firing, known) => true,
-            Some((known, _, _)) if firing.is_empty() => !known.is_empty() && !resolved.is_empty(),
-            Some((_, over, at)) => !is_subset(&resolved, over) || now - at >= REPEAT_INTERVAL,
-        };
+        let resolved = names(&|name, ends_at| ends_at <= now && self.open.iter().any(|open| open == name));
+        let is_due = !resolved.is_empty()
+            || self.log.as_ref().map_or(!firing.is_empty(), |(known, at)| {
+                firing.iter().any(|name| !known.contains(name) || now - at >= REPEAT_INTERVAL)
+            });
         if is_due {
-            self.log = Some((firing.clone(), resolved.clone(), now));
-        } else if let Some((known, _, _)) = &mut self.log {
-            // Alertmanager does not; see the table of differences.
-            known.retain(|name| !ended_in_silence.contains(name));
+            self.log = Some((firing.clone(), now));
+            self.open.retain(|name| !resolved.contains(name));
+            self.open.extend(firing.clone());
         }
         self.alerts.retain(|_, ends_at| *ends_at > now);
         self.next = (!self.alerts.is_empty()).then_some(now + GROUP_INTERVAL);
@@ -258,8 +312,9 @@ proptest! {
                 ModelEvent::Silenced(name, length) => world.silence(now, now + length, name),
             }
         }
-        let (first, _) = world.plan(now);
-        let Some(next) = first.next_look else { return Ok(()) };
+        let (first, known) = world.plan(now);
+        world.steps.note(&first);
+        let Some(next) = first.next_look.filter(|_| first.finished.len() < known.len()) else { return Ok(()) };
         let (again, _) = world.plan((now + late).min(next.0 - 1));
         prop_assert_eq!(first.notifications, again.notifications);
         prop_assert_eq!(first.next_look, again.next_look);

@@ -118,6 +118,10 @@ impl Integration for Victorops {
         ]
     }
 
+    fn has_incidents(&self) -> bool {
+        true
+    }
+
     fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
         let configured_type = input.optional(&self.keys.message_type);
         let message_type = if !input.message.is_firing() {
