@@ -98,6 +98,7 @@ impl LeaseTable {
     }
 
     /// Returns the members of a role that count: all ingesters, dead ones too, and those of other roles that have not left.
+    /// While all must agree, none counts as having left: the one that is away may have the longer retention.
     fn list_voters<'a>(
         &self,
         state: &'a ControlState,
@@ -107,6 +108,7 @@ impl LeaseTable {
         let away = self.away(state, now);
         let has_left = |member: &ClusterMember| {
             role != MemberRole::Ingester
+                && !needs_all_voters(state, role)
                 && away.get(&member.node).is_some_and(|away| *away >= self.lease * LEASES_UNTIL_LEFT)
         };
         list_members(state, role).into_iter().filter(|member| !has_left(member)).collect()

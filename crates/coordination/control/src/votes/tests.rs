@@ -238,6 +238,8 @@ fn below_level_9_the_retention_needs_all_compactors_also_one_that_restarts() {
     );
     cluster.stop(&long);
     assert!(!cluster.may_set_retention(&short));
+    cluster.now += LEASE * 100;
+    assert!(!cluster.may_set_retention(&short), "it counts for as long as the cluster remembers it");
     cluster.state.level = ClusterLevel::SETTINGS_BY_MAJORITY;
     assert!(cluster.may_set_retention(&short));
 }
