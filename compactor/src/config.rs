@@ -88,7 +88,7 @@ pub fn check_retention(
     if retention.undo_ms.is_some_and(|undo_ms| undo_ms < ConfiguredRetention::UNDO_MS_MIN) {
         return Err(CompactorError::UndoWindow);
     }
-    let (in_force, _) = retention.over(None);
+    let (in_force, _) = retention.with_defaults();
     let longest_ms =
         [in_force.raw_ms, in_force.five_minutes_ms, in_force.hour_ms].map(|ms| ms.unwrap_or(i64::MAX));
     let longest_ms = longest_ms.into_iter().fold(0, i64::max);

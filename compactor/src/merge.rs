@@ -164,7 +164,8 @@ impl MergeWorker {
         // same bytes.
         let own = state.catalogue.jobs().filter(|(_, job)| job.lease.holder == membership.node);
         let own: Vec<JobOrder> = own.map(|(_, job)| job.order.clone()).collect();
-        let retention = state.retention.map_or_else(|| self.config.retention.over(None).0, |set| set.rules);
+        let retention =
+            state.retention.map_or_else(|| self.config.retention.with_defaults().0, |set| set.rules);
         let rules =
             MergeRules { block_duration_ms: settings.block_duration_ms, retention, split: self.config.split };
         let mut planned = merges(&state.catalogue, rules);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use alerts::Alarm;
 use block::BlockError;
 use cluster::{
-    BlockState, Catalogue, ClusterLevel, ControlCommand, ControlState, HistoryChange, LeaseFence,
-    RetentionRules,
+    BlockState, Catalogue, ClusterLevel, ClusterRetention, ControlCommand, ControlState, HistoryChange,
+    LeaseFence, RetentionRules,
 };
 use futures::{FutureExt, StreamExt, stream};
 use model::time::format_duration_ms;
@@ -26,6 +26,8 @@ const LEASE: &str = "compactor/retention";
 const DELETES_MAX: usize = 8;
 /// For how many rounds deletions must fail before the alarm. One may have to wait for a manifest.
 const ROUNDS_BEFORE_ALARM: u32 = 5;
+/// The share of the samples that a change of the retention may remove without an alarm.
+const DROPPED_SHARE_MAX: f64 = 0.1;
 /// The pause before a lease is given back again.
 const RELEASE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -57,6 +59,20 @@ fn describe(rules: &RetentionRules) -> String {
     });
     let size = rules.size_bytes.map(|bytes| format!(", at most {bytes} bytes")).unwrap_or_default();
     format!("raw {raw}, 5m {five_minutes}, 1h {hour}{size}")
+}
+
+/// Returns the cause of the alarm if a recent change has removed a large share of the history.
+fn describe_loss(share: f64, retention: ClusterRetention, now_ms: TimestampMs) -> Option<String> {
+    (share > DROPPED_SHARE_MAX).then(|| {
+        let before = retention.before_change(now_ms).map(|rules| format!(", and was {}", describe(&rules)));
+        format!(
+            "a change of the retention or of its rules has removed {:.0} % of the samples: the retention is {}{}; the undo window is {}",
+            share * 100.0,
+            describe(&retention.rules),
+            before.unwrap_or_default(),
+            format_duration_ms(retention.undo_ms.unsigned_abs())
+        )
+    })
 }
 
 /// Worker for retention and garbage collection.
@@ -138,9 +154,11 @@ impl RetentionWorker {
             self.session.alarm_check(Alarm::DeletionsFailing, self.config.interval * ROUNDS_BEFORE_ALARM);
         // The first round takes minutes if the bucket hangs.
         alarm.report_undecided();
+        let mut loss_alarm = self.session.alarm_check(Alarm::RetentionDroppedMuch, Duration::ZERO);
         let settings = self.session.shared_settings();
         loop {
             let seen = self.session.state();
+            self.note(&seen, &mut loss_alarm);
             let majorities = Majorities::new(settings);
             match self.round(&seen, majorities, fence, TimestampMs::now(), &mut alarm).await {
                 Ok(()) => {
@@ -173,7 +191,6 @@ impl RetentionWorker {
         alarm: &mut AlarmCheck,
     ) -> Result<(), CompactorError> {
         self.metrics.rounds.inc();
-        self.note(state);
         let rules = if majorities.has_selector_rules {
             self.config.selector_rules.as_slice()
         } else {
@@ -185,16 +202,15 @@ impl RetentionWorker {
             // Blocks may have come back, so the rest is planned in the next round, which starts at once.
             return Ok(());
         }
-        // A new cluster takes the retention of its first compactor. An empty configuration leaves the one in force as it is.
+        // A new cluster takes the retention of its first compactor.
         let may_set = majorities.has_retention || state.retention.is_none();
-        let retention = if may_set { self.config.retention } else { ConfiguredRetention::default() };
-        self.retain(state, &retention, now_ms, fence).await?;
+        self.retain(state, may_set.then_some(&self.config.retention), now_ms, fence).await?;
         let failure = self.collect(&state.catalogue, now_ms, fence).await?;
         alarm.report(failure.map(|error| service::chain(&error)));
         Ok(())
     }
 
-    fn note(&self, state: &ControlState) {
+    fn note(&self, state: &ControlState, loss_alarm: &mut AlarmCheck) {
         let catalogue = &state.catalogue;
         let now_ms = TimestampMs::now();
         let dropped = state.retention.map(|set| {
@@ -204,7 +220,9 @@ impl RetentionWorker {
                 set.undo_ms,
             ))
         });
-        self.metrics.dropped_share.set(dropped.unwrap_or_default());
+        let dropped = dropped.unwrap_or_default();
+        self.metrics.dropped_share.set(dropped);
+        loss_alarm.report(state.retention.and_then(|set| describe_loss(dropped, set, now_ms)));
         let progress = catalogue.selector_retention().map(|set| set.progress(catalogue, now_ms));
         let progress = progress.unwrap_or_default();
         self.metrics.rules_uncounted.set(progress.blocks_uncounted as i64);
@@ -221,7 +239,7 @@ impl RetentionWorker {
     async fn retain(
         &self,
         state: &ControlState,
-        retention: &ConfiguredRetention,
+        retention: Option<&ConfiguredRetention>,
         now_ms: TimestampMs,
         fence: &LeaseFence,
     ) -> Result<(), CompactorError> {

@@ -1,6 +1,7 @@
 //! Reports a compactor's settings to the control group, and compares them with those in force (`docs/design/control-state.md#settings`).
 
 use cluster::{ControlState, MatcherText, SelectorRule};
+use model::TimestampMs;
 use session::SharedSettings;
 
 use crate::CompactorConfig;
@@ -14,7 +15,7 @@ pub(crate) fn find_selector_rules(state: &ControlState) -> &[SelectorRule] {
 /// Returns the keys of a compactor's retention whose values are not in force.
 pub(crate) fn list_unapplied(config: &CompactorConfig, state: &ControlState) -> Vec<&'static str> {
     let Some(in_force) = state.retention else { return Vec::new() };
-    let (own, undo_ms) = config.retention.over(Some(in_force));
+    let (own, undo_ms) = config.retention.over(Some(in_force), TimestampMs::now());
     let differences = [
         ("norn.storage.retention_time", own.raw_ms != in_force.rules.raw_ms),
         ("norn.storage.retention_5m", own.five_minutes_ms != in_force.rules.five_minutes_ms),

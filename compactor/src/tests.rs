@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{
-    BlockState, ControlCommand, ControlResponse, ControlState, LeaseFence, MemberRole, SelectorRule,
+    BlockState, ClusterLevel, ControlCommand, ControlResponse, ControlState, LeaseFence, MemberRole,
+    SelectorRule,
 };
 use model::{BlockId, BlockMeta, BlockRange, NodeId, ObjectMeta, ShardId, TimestampMs};
 use object_store::local::LocalFileSystem;
@@ -186,6 +187,57 @@ async fn a_corrected_retention_revives_blocks() {
     bench.control.wait(|state| blocks(state) == [(1, true), (2, true)]).await;
     assert_eq!(bench.has_objects(&old), [true, true]);
     stop(context).await;
+}
+
+#[tokio::test]
+async fn a_typo_raises_an_alarm_and_a_rollback_to_no_setting_undoes_it_at_each_level() {
+    const ALARM: &str = "norn_alarm_causes{alarm=\"NornRetentionDroppedMuch\"}";
+    for level in ClusterLevel::UNDO.0..=ClusterLevel::NEWEST.0 {
+        let bench = RetentionBench::new();
+        bench.control.apply(ControlCommand::RaiseLevel {
+            level: ClusterLevel(level),
+            release: String::new(),
+            newest_member: model::Epoch(u64::MAX),
+        });
+        bench.publish(1, 3 * HOUR);
+        bench.publish(2, Duration::ZERO);
+        let unset = CompactorConfig { retention: ConfiguredRetention::default(), ..bench.config(None) };
+        let context = bench.start("c-0", unset.clone()).await;
+        let first = bench.control.wait(|state| state.retention.is_some()).await;
+        assert_eq!(first.level, ClusterLevel(level));
+        stop(context).await;
+        let context = bench.start("c-0", bench.config(Some(HOUR))).await;
+        until_metric(&context, &format!("{ALARM} 1\n")).await;
+        assert_eq!(blocks(&bench.control.state()), [(1, false), (2, true)]);
+        stop(context).await;
+        let context = bench.start("c-0", unset).await;
+        let state = bench.control.wait(|state| blocks(state) == [(1, true), (2, true)]).await;
+        assert_eq!(state.retention.map(|set| set.rules), first.retention.map(|set| set.rules));
+        until_metric(&context, &format!("{ALARM} 0\n")).await;
+        stop(context).await;
+    }
+}
+
+#[tokio::test]
+async fn a_compactor_without_a_setting_undoes_nothing_without_a_majority() {
+    let bench = RetentionBench::new();
+    bench.control.raise_level();
+    bench.publish(1, 3 * HOUR);
+    bench.publish(2, Duration::ZERO);
+    let context = bench.start("c-0", bench.config(Some(4 * HOUR))).await;
+    bench.control.wait(|state| state.retention.is_some()).await;
+    stop(context).await;
+    let short = bench.start("c-0", bench.config(Some(HOUR))).await;
+    let in_force = bench.control.wait(|state| blocks(state).contains(&(1, false))).await.retention;
+    // This one counts, but has not said what it has loaded.
+    bench.control.add_member(MemberRole::Compactor, "starting", "");
+    let unset = CompactorConfig { retention: ConfiguredRetention::default(), ..bench.config(None) };
+    let stale = bench.start("c-1", unset).await;
+    stop(short).await;
+    bench.publish(3, 2 * HOUR);
+    let state = bench.control.wait(|state| blocks(state).contains(&(3, false))).await;
+    assert_eq!(state.retention, in_force);
+    stop(stale).await;
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! The retention that a process is configured with, and what follows from it and the retention in force.
 
 use cluster::{ClusterRetention, RetentionRules};
+use model::TimestampMs;
 
 /// The retention settings of a process: `None` where there is none, 0 for no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,23 +27,31 @@ impl ConfiguredRetention {
     /// Returns the rules and the undo window (ms) that this configuration puts in force.
     ///
     /// A configuration with a raw retention is complete: other resolutions follow it, and the size has no limit, unless they are set.
-    /// Without one, whatever is not set stays as it is.
-    pub fn over(&self, in_force: Option<ClusterRetention>) -> (RetentionRules, i64) {
+    /// Without one, whatever is not set stays as it is, except that a shortening within the undo window is undone. So going back to
+    /// a configuration undoes a mistake, even if that configuration names no retention.
+    pub fn over(&self, in_force: Option<ClusterRetention>, now_ms: TimestampMs) -> (RetentionRules, i64) {
+        match in_force {
+            Some(in_force) => self.fill_from(in_force.widest_recent(now_ms), in_force.undo_ms),
+            None => self.with_defaults(),
+        }
+    }
+
+    /// Returns the rules and the undo window (ms) of a cluster that has none in force.
+    pub fn with_defaults(&self) -> (RetentionRules, i64) {
+        self.fill_from(RetentionRules::from_time(Some(Self::DEFAULT_MS)), ClusterRetention::UNDO_MS)
+    }
+
+    fn fill_from(&self, other_rules: RetentionRules, other_undo_ms: i64) -> (RetentionRules, i64) {
         let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
         let limit = |ms: u64| Some(signed(ms)).filter(|ms| *ms > 0);
-        let base = match (self.raw_ms, in_force) {
-            (Some(ms), _) => RetentionRules::from_time(limit(ms)),
-            (None, Some(in_force)) => in_force.rules,
-            (None, None) => RetentionRules::from_time(Some(Self::DEFAULT_MS)),
-        };
+        let base = self.raw_ms.map_or(other_rules, |ms| RetentionRules::from_time(limit(ms)));
         let rules = RetentionRules {
             raw_ms: base.raw_ms,
             five_minutes_ms: self.five_minutes_ms.map_or(base.five_minutes_ms, limit),
             hour_ms: self.hour_ms.map_or(base.hour_ms, limit),
             size_bytes: self.size_bytes.or(base.size_bytes).filter(|bytes| *bytes > 0),
         };
-        let undo_ms = self.undo_ms.map(signed).or(in_force.map(|in_force| in_force.undo_ms));
-        (rules, undo_ms.unwrap_or(ClusterRetention::UNDO_MS))
+        (rules, self.undo_ms.map_or(other_undo_ms, signed))
     }
 }
 
@@ -78,7 +87,31 @@ mod tests {
             ),
             (ConfiguredRetention { raw_ms: Some(0), ..none }, Some(long), (RetentionRules::default(), 7)),
         ] {
-            assert_eq!(configured.over(in_force), expected, "{configured:?} over {in_force:?}");
+            assert_eq!(
+                configured.over(in_force, TimestampMs(0)),
+                expected,
+                "{configured:?} over {in_force:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_missing_setting_undoes_a_shortening_within_the_undo_window() {
+        let time = |ms| RetentionRules::from_time(Some(ms));
+        let sized = |ms| RetentionRules { size_bytes: Some(9), ..time(ms) };
+        let none = ConfiguredRetention::default();
+        for (before, in_force, configured, age_ms, expected) in [
+            (time(15), time(2), none, 6, time(15)),
+            (time(15), time(2), none, 7, time(2)),
+            (time(15), sized(15), none, 0, time(15)),
+            (time(15), sized(365), none, 0, time(365)),
+            (time(15), sized(2), ConfiguredRetention { size_bytes: Some(9), ..none }, 0, sized(15)),
+            (time(15), time(2), ConfiguredRetention { raw_ms: Some(2), ..none }, 0, time(2)),
+        ] {
+            let change = Some(cluster::RetentionChange { at_ms: TimestampMs(0), before });
+            let in_force = ClusterRetention { rules: in_force, undo_ms: 7, change };
+            let (rules, _) = configured.over(Some(in_force), TimestampMs(age_ms));
+            assert_eq!(rules, expected, "{configured:?} over {in_force:?} after {age_ms} ms");
         }
     }
 }

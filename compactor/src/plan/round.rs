@@ -21,15 +21,20 @@ pub struct RetentionRound {
 
 /// Plans a round: sets the retention, revives the retired blocks that it keeps, ends the undo windows that have passed, and retires
 /// expired blocks. `delay_ms` is how long a retired block stays if the size limit has no room for it.
+/// `configured` is `None` while no configuration has a majority: the retention in force then stays.
 pub fn retention_round(
     state: &ControlState,
-    configured: &ConfiguredRetention,
+    configured: Option<&ConfiguredRetention>,
     now_ms: TimestampMs,
     delay_ms: i64,
     fence: &LeaseFence,
 ) -> RetentionRound {
     let catalogue = &state.catalogue;
-    let (rules, undo_ms) = configured.over(state.retention);
+    let (rules, undo_ms) = match (configured, state.retention) {
+        (Some(configured), in_force) => configured.over(in_force, now_ms),
+        (None, Some(in_force)) => (in_force.rules, in_force.undo_ms),
+        (None, None) => return RetentionRound::default(),
+    };
     let mut commands = Vec::new();
     let is_set = state.retention.is_some_and(|set| set.rules == rules && set.undo_ms == undo_ms);
     if state.level >= ClusterLevel::UNDO && !is_set {

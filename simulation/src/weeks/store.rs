@@ -225,7 +225,7 @@ impl ModelStore {
     /// Runs a round of retention, and deletes the objects that it allows to, without any delay.
     pub(super) fn retain(&mut self, configured: &ConfiguredRetention) {
         for command in
-            plan::retention_round(&self.state, configured, self.now_ms, HOUR_MS, &self.fence).commands
+            plan::retention_round(&self.state, Some(configured), self.now_ms, HOUR_MS, &self.fence).commands
         {
             assert!(self.apply(command));
         }

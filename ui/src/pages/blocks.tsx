@@ -43,7 +43,7 @@ export default function BlocksPage() {
   );
   return (
     <Page title="Blocks">
-      <AlarmNotices names={['NornBucketHeartbeatFailing', 'NornNoBlockPublished']} />
+      <AlarmNotices names={['NornBucketHeartbeatFailing', 'NornNoBlockPublished', 'NornRetentionDroppedMuch']} />
       <Answered of={blocks}>
         {({ total, blocks: all }) => {
           if (total === 0) {

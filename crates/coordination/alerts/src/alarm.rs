@@ -26,11 +26,12 @@ pub enum Alarm {
     RemoteWriteBehind,
     ShardWithoutLeader,
     ConfigurationRejected,
+    RetentionDroppedMuch,
 }
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::ControlGroupUnavailable,
         Self::RulesNotEvaluated,
         Self::RulesFailing,
@@ -46,6 +47,7 @@ impl Alarm {
         Self::RemoteWriteBehind,
         Self::ShardWithoutLeader,
         Self::ConfigurationRejected,
+        Self::RetentionDroppedMuch,
     ];
     /// How long a process must be without the control group before it raises [`Alarm::ControlGroupUnavailable`].
     pub const OUTAGE_ALARM_DELAY_MS: i64 = 120_000;
@@ -68,6 +70,7 @@ impl Alarm {
             Self::RemoteWriteBehind => "NornRemoteWriteBehind",
             Self::ShardWithoutLeader => "NornShardWithoutLeader",
             Self::ConfigurationRejected => "NornConfigurationRejected",
+            Self::RetentionDroppedMuch => "NornRetentionDroppedMuch",
         }
     }
 
@@ -114,7 +117,10 @@ impl Alarm {
                 "Writes have stopped and queries may fail, because a shard has no leader."
             }
             Self::ConfigurationRejected => {
-                "A list of clusters or a hub's configuration is invalid, and is not in force."
+                "A resource of prometheus-operator, a list of clusters or a hub's configuration is invalid, and is not in force."
+            }
+            Self::RetentionDroppedMuch => {
+                "A change of the retention has removed much history. Undo that change now, or the samples are deleted for good."
             }
         }
     }

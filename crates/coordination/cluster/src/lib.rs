@@ -73,7 +73,7 @@ pub use pushed::{GroupPush, PushedChange, PushedGroups};
 pub use query_blocks::QueryBlock;
 pub use recovery::{RecoveryOrigin, ShardSeed, ShippedLogEnd};
 pub use redundancy::{LostRedundancy, MissingRedundancy, ReplicaFault, STANDALONE};
-pub use retention::{ClusterRetention, RetentionRules};
+pub use retention::{ClusterRetention, RetentionChange, RetentionRules};
 pub use scrape_jobs::{DiscoveredJobs, ScrapeJobKey};
 pub use scrape_zones::TargetCounts;
 pub use selector_retention::{ExpiryOrder, ExpiryProgress, RuleSamples, SelectorRetention, SelectorRule};

@@ -81,12 +81,17 @@ impl ClusterRetention {
         recent.map(|change| change.before)
     }
 
+    /// Returns the rules that keep whatever those in force keep, or those before a change that can still be undone.
+    pub fn widest_recent(&self, now_ms: TimestampMs) -> RetentionRules {
+        self.before_change(now_ms).map_or(self.rules, |earlier| earlier.widest(self.rules))
+    }
+
     /// Returns the retention after new rules were set.
     pub(crate) fn changed(self, rules: RetentionRules, undo_ms: i64, at_ms: TimestampMs) -> Self {
         if rules == self.rules {
             return Self { undo_ms, ..self };
         }
-        let before = self.before_change(at_ms).map_or(self.rules, |earlier| earlier.widest(self.rules));
+        let before = self.widest_recent(at_ms);
         Self { rules, undo_ms, change: Some(RetentionChange { at_ms, before }) }
     }
 }

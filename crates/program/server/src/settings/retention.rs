@@ -50,7 +50,7 @@ impl RetentionSettings {
 
     /// Describes what these settings mean for a cluster without a retention in force.
     pub(crate) fn status(&self) -> api::RetentionStatus {
-        let (rules, undo_ms) = self.configured.over(None);
+        let (rules, undo_ms) = self.configured.with_defaults();
         querier::retention_status(rules, undo_ms)
     }
 }
