@@ -6,4 +6,5 @@ mod cluster_tls;
 mod foreign_tls;
 mod large_state;
 mod s3;
+mod store_habits;
 mod stores;

@@ -8,7 +8,9 @@
 //!   may have been writing at the same moment. Any other write has failed;
 //! - objects are deleted one by one, and a missing one counts as deleted. GCS and Azure answer 404, also to the retry of a
 //!   deletion whose response was lost;
-//! - the offset of a listing is applied here, since Azure's emulator ignores it.
+//! - the offset of a listing is applied here, since Azure's emulator ignores it;
+//! - listings of a remote store leave out empty objects. Norn writes none, and some programs keep one for each folder, under a
+//!   name that the library changes so that it cannot be read.
 //!
 //! [`ObjectBucket::probe`] tests the required operations when a process starts. Callers must not ask for a range from the end
 //! of an object, which Azure lacks, or rely on the order of a listing.
@@ -20,8 +22,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use backon::{BackoffBuilder as _, ExponentialBuilder};
-use futures::StreamExt as _;
+use futures::future::ready;
 use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
+use model::ErrorReason;
 use object_store::path::Path;
 use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
@@ -29,6 +33,7 @@ use object_store::{
 };
 use tokio::sync::Notify;
 
+use crate::cause_first::describe;
 use crate::first_write::FirstWriteCheck;
 
 /// The retries of a write that conflicts with another writer.
@@ -44,6 +49,8 @@ pub struct ObjectBucket {
     first_write: Option<FirstWriteCheck>,
     /// Whether the store writes an object only if there is none, when it is asked to.
     has_conditions: AtomicBool,
+    /// Smaller objects are not listed. In a directory an empty file is damage, which must show.
+    listed_bytes_min: u64,
     write_failed: Notify,
     last_test_write: LastTestWrite,
 }
@@ -98,17 +105,19 @@ impl fmt::Display for MissingCapability {
 impl ObjectBucket {
     /// Wraps the client of a store.
     pub fn new(store: Arc<dyn ObjectStore>) -> Self {
-        Self::with_check(store, None)
-    }
-
-    pub(crate) fn with_check(store: Arc<dyn ObjectStore>, first_write: Option<FirstWriteCheck>) -> Self {
         Self {
             store,
-            first_write,
+            first_write: None,
             has_conditions: AtomicBool::new(true),
+            listed_bytes_min: 0,
             write_failed: Notify::new(),
             last_test_write: LastTestWrite::default(),
         }
+    }
+
+    /// Wraps the client of S3, GCS or Azure.
+    pub(crate) fn for_remote(store: Arc<dyn ObjectStore>, first_write: Option<FirstWriteCheck>) -> Self {
+        Self { first_write, listed_bytes_min: 1, ..Self::new(store) }
     }
 
     /// Returns a handle that always shows the outcome of the latest test write.
@@ -228,7 +237,7 @@ impl ObjectBucket {
                     },
                     Ok(_) => return Err(exists),
                     // A caller takes an object that exists for a written one, and it may not.
-                    Err(error) => return Err(error),
+                    Err(error) => return Err(unconfirmed_conflict(exists, &error)),
                 },
                 done => return done,
             }
@@ -270,6 +279,17 @@ async fn delete_one(store: Arc<dyn ObjectStore>, path: Result<Path>) -> Result<P
 /// Returns the error for a write that was refused, which no caller may take for an object that is already there.
 fn conflict(error: Error) -> Error {
     Error::Generic { store: "bucket", source: Box::new(error) }
+}
+
+/// Returns the error for a write that was refused as if its object existed, although `head_error` did not confirm that.
+/// GCS refuses some identities with the same status. Only the response to the write has the reason: one to `HEAD` has no body.
+pub(crate) fn unconfirmed_conflict(write_error: Error, head_error: &Error) -> Error {
+    let reason = match &write_error {
+        Error::AlreadyExists { source, .. } => describe(&**source).unwrap_or_else(|| source.to_string()),
+        other => other.to_string(),
+    };
+    let text = format!("the write was refused: {reason}; and its object cannot be read: {head_error}");
+    Error::Generic { store: "bucket", source: Box::new(ErrorReason::new(text, write_error)) }
 }
 
 /// Returns whether a store says that it has no conditional writes: 501, or 400 with a text that names them.
@@ -329,11 +349,14 @@ impl ObjectStore for ObjectBucket {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.store.list(prefix)
+        let bytes_min = self.listed_bytes_min;
+        self.store.list(prefix).try_filter(move |object| ready(object.size >= bytes_min)).boxed()
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.store.list_with_delimiter(prefix).await
+        let mut listed = self.store.list_with_delimiter(prefix).await?;
+        listed.objects.retain(|object| object.size >= self.listed_bytes_min);
+        Ok(listed)
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {

@@ -35,7 +35,7 @@ fn rewrite(mut error: Error) -> Error {
 }
 
 /// Returns `cause (request)`; `None` if the error is not that of a request. The client's error types are private.
-fn describe(error: &(dyn std::error::Error + 'static)) -> Option<String> {
+pub(crate) fn describe(error: &(dyn std::error::Error + 'static)) -> Option<String> {
     let text = error.to_string();
     let (request, outcome) = text.rsplit_once("Error performing ")?.1.split_once(" - ")?;
     let request = request.split(", max_retries").next()?;

@@ -137,7 +137,7 @@ fn open_remote(config: &impl RemoteStore) -> Result<ObjectBucket, BlockError> {
     let prefix = config.prefix()?;
     let store: Arc<dyn ObjectStore> =
         if prefix.as_ref().is_empty() { Arc::new(store) } else { Arc::new(PrefixStore::new(store, prefix)) };
-    Ok(ObjectBucket::with_check(store, check))
+    Ok(ObjectBucket::for_remote(store, check))
 }
 
 /// Returns the folder that a prefix names, with its characters as they are written.

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, PutResult, Result};
 
+use crate::bucket::unconfirmed_conflict;
 use crate::config::AzureContainer;
 
 const CHECKED_OBJECT: &str = "probe/conditional-write";
@@ -44,9 +45,9 @@ impl FirstWriteCheck {
             outcome = create(store, &path).await;
         }
         match outcome {
-            Err(Error::AlreadyExists { .. }) => {
+            Err(exists @ Error::AlreadyExists { .. }) => {
                 // Azure has other reasons for status 409, such as a container that is being deleted.
-                store.head(&path).await?;
+                store.head(&path).await.map_err(|error| unconfirmed_conflict(exists, &error))?;
                 self.has_passed.store(true, Ordering::Relaxed);
                 Ok(())
             }

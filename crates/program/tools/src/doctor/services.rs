@@ -36,6 +36,7 @@ const S3_REMEDIES: Remedies = &[
     ),
 ];
 const GCS_REMEDIES: Remedies = &[
+    (&["uniform bucket"], "turn on uniform bucket-level access for the bucket"),
     (&["nosuchbucket"], "create the bucket, or correct its name"),
     (&["ignores conditional writes"], "remove the proxy before the store, or correct endpoint"),
     (&["certificate"], "name the store's CA in http_config.tls_config.ca_file"),

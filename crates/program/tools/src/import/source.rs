@@ -144,8 +144,15 @@ async fn look_in_bucket(store: &dyn ObjectStore, prefix: Key) -> Result<ListedBl
     if name.len() != ULID_LENGTH {
         return Ok(ListedBlock::NoBlock);
     }
-    let sized = |object: ObjectMeta| (object.location.as_ref()[name.len() + 1..].to_owned(), object.size);
+    let sized = |object: ObjectMeta| {
+        let file = object.location.as_ref().get(name.len() + 1..).unwrap_or_default();
+        (file.to_owned(), object.size)
+    };
     let sizes: BTreeMap<String, u64> = store.list(Some(&prefix)).map_ok(sized).try_collect().await?;
+    // Some stores keep the folder of a deleted block.
+    if sizes.is_empty() {
+        return Ok(ListedBlock::NoBlock);
+    }
     if sizes.contains_key(DELETION_MARK) {
         return Ok(ListedBlock::LeftOut(format!("block {name}: left out, it is marked for deletion")));
     }
