@@ -174,7 +174,9 @@ norn:
 type: {{ $type }}
 config:
 {{- if eq $type "AZURE" }}
-  storage_account: {{ required "objectStore.storageAccount is missing: name the account that has the container" $store.storageAccount | quote }}
+  {{- /* With configSecret, only the checksum reads this file. */}}
+  {{- if not (or $store.storageAccount $store.configSecret) }}{{ fail "objectStore.storageAccount is missing: name the account that has the container" }}{{ end }}
+  storage_account: {{ $store.storageAccount | quote }}
   container: {{ $store.bucket | quote }}
   {{- with $store.endpoint }}
   endpoint: {{ quote . }}

@@ -51,7 +51,8 @@ subjects:
 {{- if (.Values.storageClass).create }}{{ $_ := set $pod "account" (include "norn.account" (dict "root" . "role" "ingester")) }}{{ end }}
 {{- /* The release's own MinIO is still starting. */}}
 {{- $args = include "norn.installedArgs" (dict "root" . "skip" (.Values.minio.enabled | ternary (list "bucket") list)) | fromYamlArray | uniq }}
-{{ include "norn.hook" (merge (dict "component" "doctor" "events" "post-install,post-upgrade" "retries" 0 "args" $args) $pod) }}
+{{- /* On GKE, a new pod gets its identity only after some seconds. */}}
+{{ include "norn.hook" (merge (dict "component" "doctor" "events" "post-install,post-upgrade" "retries" 2 "args" $args) $pod) }}
 ---
 {{- $args = include "norn.installedArgs" (dict "root" . "skip" list "isTest" true) | fromYamlArray | uniq }}
 {{ include "norn.test" (merge (dict "component" "test-doctor" "args" $args) $pod) }}
