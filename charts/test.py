@@ -14,7 +14,7 @@ from rendering import BUCKET, CHART, SPOKE, merged, objects, preset, render
 
 TREE = CHART.parent.parent
 # Tests of single features, in files beside this one.
-SUITES = ["test_hooks", "test_modes", "test_platform", "test_start", "test_tenants", "test_upgrade"]
+SUITES = ["test_hooks", "test_modes", "test_platform", "test_start", "test_tenants", "test_upgrade", "test_values"]
 VERSIONS = ["1.33", "1.35", "1.37"]
 PORT_NAME_LENGTH_MAX = 15
 # Kinds that are not Kubernetes's own: their schemas are not at hand.

@@ -39,6 +39,7 @@ Azure and Google Cloud. One that was created public may stay so: delete its Serv
 
 WARNING: doctor.allowDegraded lets upgrades restart an ingester while another is down, which is an outage. Set it to false in the next upgrade.
 {{- end }}
+{{- include "norn.unusedWarnings" . }}
 {{- include "norn.memoryWarnings" . }}
 {{- range concat (include "norn.sets" . | fromJsonArray) ($values.minio.enabled | ternary (list "minio") list) }}
 {{- $set := dict "root" $ "component" . }}
