@@ -38,7 +38,7 @@ const EFFECTIVE: [&str; 11] = [
 
 /// Names whose effect a user would miss, with what to do instead.
 const MISSING: [(&str, &str); 7] = [
-    ("agent", "Norn also stores what it sends by remote_write: set a short retention"),
+    ("agent", "run norn standalone --agent, which stores nothing"),
     ("extra-scrape-metrics", "set extra_scrape_metrics: true in the configuration"),
     ("native-histograms", "set scrape_native_histograms: true in the configuration"),
     (
