@@ -12,8 +12,19 @@ use crate::inputs::find_exact_name;
 
 /// How many metrics of one rule are looked up.
 const METRICS_MAX: usize = 100;
-/// These have no series while all is well.
-const ALERT_METRICS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
+/// Metrics that Norn writes only during trouble, or while a feature is in use. The chart's own rules read all but the first two.
+const OPTIONAL_METRICS: [&str; 10] = [
+    "ALERTS",
+    "ALERTS_FOR_STATE",
+    "norn_discovery_failing",
+    "norn_discovery_rejected_resources",
+    "norn_files_rejected",
+    "norn_limit_refused_samples_total",
+    "norn_limit_series",
+    "norn_limit_series_max",
+    "norn_remote_write_behind_seconds",
+    "prometheus_remote_storage_shards",
+];
 
 /// The metrics that a rule names exactly, and expects to exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,7 +74,7 @@ impl NeededMetrics {
     pub(crate) fn from_expr(expr: &Expr) -> Self {
         let mut needed = BTreeSet::new();
         let mut jobs = BTreeSet::<NeededJob>::new();
-        let mut exempt = BTreeSet::from(ALERT_METRICS.map(str::to_owned));
+        let mut exempt = BTreeSet::from(OPTIONAL_METRICS.map(str::to_owned));
         let mut reach_ms_max = 0;
         // By node: how far back its parents read, or `None` if one of them exempts it.
         let mut outer_ms = vec![Some(0_i64); expr.nodes().count()];
@@ -109,6 +120,16 @@ fn resolve_ms(duration: &DurationSpec) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_rule_that_the_chart_always_loads_needs_no_spoke() {
+        let file =
+            config::rules::parse(include_str!("../../charts/norn/files/spokes.yaml")).expect("a rule file");
+        let rules = file.groups.iter().flat_map(|group| &group.rules);
+        let needed = rules
+            .flat_map(|rule| NeededMetrics::from_expr(&promql::parse(rule.expr()).expect("valid")).names);
+        assert_eq!(Vec::from_iter(needed), ["up"]);
+    }
 
     #[test]
     fn a_rule_needs_the_jobs_that_it_names_with_a_metric() {

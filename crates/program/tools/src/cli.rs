@@ -25,7 +25,9 @@ pub(crate) use history::{
 };
 pub(crate) use query::{EvaluateFlags, QueryOutput, TopFlags};
 pub(crate) use recover::{RecoverBucketFlags, RecoverCommand, RecoverDiskFlags, RecoverFlags};
-pub(crate) use rules::{BlindRulesFlags, ListRulesFlags, RulerApiFlags, RulesCommand, SyncRulesFlags};
+pub(crate) use rules::{
+    BlindRulesFlags, IgnorePreset, ListRulesFlags, RulerApiFlags, RulesCommand, SyncRulesFlags,
+};
 pub(crate) use test_rules::{TestCommand, TestFlags, TestRulesFlags};
 pub(crate) use tools::{
     BlockCommand, BlockFlags, BlockSourceFlags, BucketCommand, BucketFlags, CheckAlertmanagerConfigFlags,

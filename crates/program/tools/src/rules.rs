@@ -6,6 +6,7 @@
 mod blind;
 mod changes;
 mod files;
+mod presets;
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use server::cli::{HttpFlags, duration_or_zero};
 
 /// What to do with the rule groups of a server.
@@ -39,11 +39,20 @@ pub struct BlindRulesFlags {
     /// Metric that may be missing, or the beginning of such names and a star; may be repeated
     #[arg(long = "ignore-metric", value_name = "NAME")]
     pub(crate) ignored_metrics: Vec<String>,
+    /// Ignore the metrics that a known set of rules reads, and that a healthy cluster may lack; may be repeated
+    #[arg(long = "ignore-preset", value_enum, value_name = "NAME")]
+    pub(crate) ignored_presets: Vec<IgnorePreset>,
     /// How long to wait until all rules are checked
     #[arg(long = "wait", value_name = "DURATION", value_parser = duration_or_zero, default_value = "2m")]
     pub(crate) wait: Duration,
     #[command(flatten)]
     pub(crate) http: HttpFlags,
+}
+
+/// A set of rules for `--ignore-preset`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum IgnorePreset {
+    KubePrometheus,
 }
 
 /// Where the ruler API is, and whose groups are meant.

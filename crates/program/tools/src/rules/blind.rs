@@ -9,6 +9,7 @@ use serde_json::Value;
 use server::client::ServerAddress;
 use server::fatal::FatalError;
 
+use super::presets;
 use crate::cli::BlindRulesFlags;
 use crate::tools::EarlyStop;
 
@@ -63,7 +64,11 @@ impl BlindReport {
     fn from_response(response: &Value, flags: &BlindRulesFlags) -> Self {
         let mut report = Self { unknown: list_texts(&response["warnings"]), ..Self::default() };
         let groups = list_items(&response["data"]["groups"]);
-        let ignored_metrics = add_recorded_metrics(flags.ignored_metrics.clone(), groups);
+        let mut ignored_metrics = flags.ignored_metrics.clone();
+        for preset in &flags.ignored_presets {
+            ignored_metrics.extend(presets::list_metrics(*preset).iter().map(ToString::to_string));
+        }
+        let ignored_metrics = add_recorded_metrics(ignored_metrics, groups);
         for group in groups {
             for rule in list_items(&group["rules"]) {
                 report.add_rule(group, rule, &ignored_metrics);
@@ -155,4 +160,31 @@ fn list_items(array: &Value) -> &[Value] {
 
 fn list_texts(array: &Value) -> Vec<String> {
     list_items(array).iter().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use serde_json::json;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct BlindCommand {
+        #[command(flatten)]
+        flags: BlindRulesFlags,
+    }
+
+    #[test]
+    fn a_preset_ignores_its_metrics_and_no_others() {
+        let rule = |metric: &str| json!({"name": "A", "missingMetrics": [metric], "metricsChecked": true});
+        let rules = ["kube_job_failed", r#"kubelet_evictions{job="kubelet"}"#, "kube_pod_info"].map(rule);
+        let response = json!({"data": {"groups": [{"name": "g", "file": "f", "rules": rules}]}});
+        let check = |arguments: &[&str]| {
+            BlindReport::from_response(&response, &BlindCommand::parse_from(arguments).flags).blind
+        };
+        assert_eq!(check(&["blind"]).len(), 3);
+        let expected = r#"file "f", group "g", rule "A": the metric "kube_pod_info" has no series"#;
+        assert_eq!(check(&["blind", "--ignore-preset=kube-prometheus"]), [expected]);
+    }
 }
