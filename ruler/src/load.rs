@@ -215,19 +215,26 @@ pub fn check_rules(file: &RuleFile, parser: ParserOptions) -> Vec<String> {
     let mut errors = Vec::new();
     for group in &file.groups {
         for rule in &group.rules {
-            let (name, expr, position) = match rule {
-                RuleConfig::Recording(rule) => (&rule.record, &rule.expr, rule.position),
-                RuleConfig::Alerting(rule) => (&rule.alert, &rule.expr, rule.position),
+            let position = match rule {
+                RuleConfig::Recording(rule) => rule.position,
+                RuleConfig::Alerting(rule) => rule.position,
             };
-            let location = || format!("{position}: group {:?}, rule {name:?}", group.name);
-            if let Err(error) = promql::parse_with(expr, parser) {
-                errors.push(format!("{}: could not parse expression: {error}", location()));
-            }
-            if let RuleConfig::Alerting(rule) = rule {
-                let wrong = check_templates(rule);
-                errors.extend(wrong.map(|(what, error)| format!("{}: {what}: {error}", location())));
+            for error in check_rule(rule, parser) {
+                errors.push(format!("{position}: group {:?}, rule {:?}: {error}", group.name, rule.name()));
             }
         }
+    }
+    errors
+}
+
+/// Returns the errors in the expression and templates of a rule.
+pub(crate) fn check_rule(rule: &RuleConfig, parser: ParserOptions) -> Vec<String> {
+    let mut errors = Vec::new();
+    if let Err(error) = promql::parse_with(rule.expr(), parser) {
+        errors.push(format!("could not parse expression: {error}"));
+    }
+    if let RuleConfig::Alerting(rule) = rule {
+        errors.extend(check_templates(rule).map(|(what, error)| format!("{what}: {error}")));
     }
     errors
 }

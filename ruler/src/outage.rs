@@ -59,11 +59,11 @@ impl ControlOutage {
     fn alarm_cause(&self, session: &ClusterSession) -> Option<AlarmCause> {
         (self.since.elapsed().as_millis() as i64 >= Alarm::OUTAGE_ALARM_DELAY_MS).then(|| AlarmCause {
             alarm: Alarm::ControlGroupUnavailable.name().to_owned(),
-            entry: String::new(),
             text: format!(
                 "a majority of the ingesters cannot be reached (reported by {})",
                 session.config().name
             ),
+            ..AlarmCause::default()
         })
     }
 }

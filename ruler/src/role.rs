@@ -1,10 +1,9 @@
 //! Assembles the ruler role.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use access::FollowedTenants;
-use access::NamespaceOwner;
 use operator::OperatorFollower;
 use parking_lot::Mutex;
 use proto::connect::MESSAGE_BYTES_MAX;
@@ -20,12 +19,13 @@ use crate::alerting::{FormerRules, retire_abandoned_groups};
 use crate::catch_up::CatchUpPorts;
 use crate::gaps::DataGaps;
 use crate::groups::{GroupWorkers, WorkerPorts};
-use crate::load::{ConfiguredGroups, NamedFile, load, parse_rules};
+use crate::load::{ConfiguredGroups, NamedFile, load};
 use crate::metrics::RulerMetrics;
+use crate::resources::parse_resource;
 use crate::rules_service::RulesService;
 use crate::scraper_wait::ScraperWait;
 use crate::senders::{AlertSenders, SendersMetrics};
-use crate::{AlertmanagerAccess, GroupStatus, RuleSyntax, RulerConfig, RulerError, checks, outage, uploads};
+use crate::{AlertmanagerAccess, GroupStatus, RulerConfig, RulerError, checks, outage, uploads};
 
 /// The ruler role of one process.
 pub struct RulerRole {
@@ -193,7 +193,7 @@ impl RulerRole {
             });
         }
         if let Some(operator) = self.sources.operator.clone() {
-            self.follow_resources(operator);
+            self.follow_resources(operator.with_alarms(Arc::clone(&self.groups.ports.session)));
         }
     }
 
@@ -238,11 +238,4 @@ impl RulerRole {
         }
         self.groups.set_files(rules.config, rules.files);
     }
-}
-
-/// Reads the rules of a `PrometheusRule`, or returns all their errors in one line.
-fn parse_resource(name: &str, text: &str, owner: Option<NamespaceOwner>) -> Result<NamedFile, String> {
-    let file =
-        parse_rules(Path::new(name), text, RuleSyntax::default()).map_err(|errors| errors.join("; "))?;
-    Ok(NamedFile { name: name.to_owned(), file, owner })
 }

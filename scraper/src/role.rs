@@ -226,7 +226,9 @@ impl Scraper {
         let jobs = self.jobs.subscribe();
         let others = operator_jobs.subscribe();
         if let Some(operator) = self.operator.clone() {
-            let following = Box::pin(operator.run(self.global.subscribe(), operator_jobs));
+            let following = Box::pin(
+                operator.with_alarms(self.session.clone()).run(self.global.subscribe(), operator_jobs),
+            );
             self.spawn_until_shutdown("operator's resources", following);
         } else {
             // Discovery would otherwise wait for these jobs.

@@ -154,7 +154,10 @@ impl ScrapeService {
             ScraperConfig::LISTED_BYTES_MAX
         };
         let mut listed_bytes = 0;
-        let mut unlisted: HashMap<&str, u64> = HashMap::new();
+        // Every job has a count, as in Prometheus, so that one without targets shows.
+        let targets = self.targets.borrow().clone();
+        let pools = targets.jobs.iter().map(|(job, _)| job.job_name.as_str()).filter(|pool| is_in_pool(pool));
+        let mut unlisted: HashMap<&str, u64> = pools.map(|pool| (pool, 0)).collect();
         for target in displayed.dropped.iter().filter(|target| is_in_pool(&target.job.job_name)) {
             let is_wanted = request.dropped_limit.is_none_or(|limit| (response.dropped.len() as u64) < limit);
             if is_wanted && listed_bytes < listed_bytes_max {

@@ -10,7 +10,7 @@ use crate::harness::relay::LinkQuality;
 use crate::harness::{LocalCluster, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
 
 /// Runs one of the scripts; a failure has all that it said, apart from the output of other tests.
-fn run(script: &str, variables: &[(&str, String)]) {
+pub(crate) fn run(script: &str, variables: &[(&str, String)]) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ui");
     let mut command = Command::new("node");
     let ended = command.current_dir(directory).arg(script).envs(variables.iter().cloned()).output();

@@ -21,7 +21,8 @@ const COLUMNS: u64 = 24;
 pub(crate) const DISCOVERY_FAILING: &str = "norn_discovery_failing";
 
 /// Metrics that appear when something happens for the first time, or only with S3. Tests of their own look at them.
-const RARE: [&str; 9] = [
+const RARE: [&str; 10] = [
+    "norn_discovery_rejected_resources",
     "norn_files_rejected",
     "norn_remote_write_behind_seconds",
     "norn_querier_remote_hedges_total",

@@ -75,6 +75,7 @@ mod real_programs;
 mod recoverable;
 mod recovery;
 mod refused_pushes;
+mod rejected_resources;
 mod renames;
 mod request_memory;
 mod restores;

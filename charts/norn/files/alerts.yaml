@@ -114,12 +114,18 @@ groups:
         annotations:
           summary: "The heads of {{ or $labels.pod $labels.instance }} have {{ $value | humanizePercentage }} of their memory; beyond, no series is added"
           description: "The series that restart after the loss of a zone need heads below 67 %. Rebuilding the replicas of that zone needs them below 44 %."
+      # The built-in alarm about a resource goes to that resource's namespace, and a spoke sends none. This tells those who run Norn.
       - alert: NornConfigurationRejected
-        expr: prometheus_config_last_reload_successful{job="norn"} == 0 or norn_files_rejected > 0
+        expr: |
+          prometheus_config_last_reload_successful{job="norn"} == 0 or norn_files_rejected > 0
+            or max without (instance, pod, container, endpoint) (norn_discovery_rejected_resources) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.container }}{{ . }} of {{ end }}{{ or $labels.pod $labels.instance }} goes on with its old configuration: the new one is not valid"
+          summary: >-
+            {{ if $labels.resource }}Resources of the kind {{ $labels.resource }} are skipped, wholly or in part: {{ $value }}. Their events say why
+            {{- else }}{{ with $labels.container }}{{ . }} of {{ end }}{{ or $labels.pod $labels.instance }} goes on with its old configuration:
+            the new one is not valid{{ end }}
       - alert: NornDiscoveryFails
         expr: norn_discovery_failing > 0
         for: 15m

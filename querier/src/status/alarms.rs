@@ -60,8 +60,8 @@ impl FiringAlarms {
                 let name = &self.session.config().name;
                 causes.push(AlarmCause {
                     alarm: Alarm::ControlGroupUnavailable.name().to_owned(),
-                    entry: String::new(),
                     text: format!("a majority of the ingesters cannot be reached (reported by {name})"),
+                    ..AlarmCause::default()
                 });
             }
             if let Some(notices) = alarms.update(&causes, &self.url, TimestampMs::now()) {

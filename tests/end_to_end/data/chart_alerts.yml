@@ -67,6 +67,18 @@ tests:
           - exp_labels: {severity: warning, label: __name__, value: clicks}
             exp_annotations:
               summary: "New series of clicks are refused: it grew most in heads that are almost full, or its labels are too large"
+  - name: all scrapers skip the same monitors
+    interval: 1m
+    input_series:
+      - {series: 'norn_discovery_rejected_resources{resource="PodMonitor",namespace="m",pod="a"}', values: 2x10}
+      - {series: 'norn_discovery_rejected_resources{resource="PodMonitor",namespace="m",pod="b"}', values: 2x10}
+      - {series: 'norn_discovery_rejected_resources{resource="Probe",namespace="m",pod="a"}', values: 0x10}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: NornConfigurationRejected
+        exp_alerts:
+          - exp_labels: {resource: PodMonitor, namespace: m, severity: warning}
+            exp_annotations: {summary: "Resources of the kind PodMonitor are skipped, wholly or in part: 2. Their events say why"}
   - name: one spoke falls silent, and another gets a new pod
     interval: 1m
     input_series:

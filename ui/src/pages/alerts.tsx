@@ -18,6 +18,7 @@ import { LinksThere, otherClusters } from '../clusters/elsewhere';
 import { useClusters, useIsOwnChosen, useOwnAmongMany } from '../clusters/known';
 import { count, plural } from '../format';
 import { Answered, Empty, Fault, Loading, Notice, Page, Pill, Stats } from '../parts';
+import { RejectedResources } from '../resources';
 
 const EVERY_MS = 5000;
 /** How many groups are listed at first. */
@@ -42,6 +43,7 @@ export default function AlertsPage() {
   return (
     <Page title="Alerts">
       <FailedNotifications />
+      <RejectedResources kinds={['PrometheusRule', 'AlertmanagerConfig']} />
       {error ? <Fault error={error} title="Notification status is unavailable" /> : null}
       <Answered of={answer}>{(listed) => (isPending ? <Loading /> : <Overview listed={listed} knowledge={knowledge} onLoadAll={() => setLimit(undefined)} />)}</Answered>
     </Page>

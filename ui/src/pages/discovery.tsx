@@ -7,6 +7,7 @@ import { type Labels, type Targets, useApi } from '../api';
 import { useClusters, useOwnAmongMany } from '../clusters/known';
 import { count, plural } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill } from '../parts';
+import { EmptyJobs, listEmptyJobs, MONITOR_KINDS, RejectedResources } from '../resources';
 
 const EVERY_MS = 15_000;
 /** How many dropped targets are loaded unless one job is chosen. Kubernetes can have hundreds of thousands. */
@@ -99,6 +100,7 @@ export default function DiscoveryPage() {
   const targets = useApi<Targets>('targets', job ? { scrapePool: job } : { dropped_limit: String(DROPPED_LIMIT) }, EVERY_MS);
   return (
     <Page title="Service discovery">
+      <RejectedResources kinds={MONITOR_KINDS} />
       {job && (
         <div className="actions">
           <Button variant="default" onClick={() => setJob('')}>
@@ -112,6 +114,8 @@ export default function DiscoveryPage() {
             ...told.activeTargets.map((one) => ({ pool: one.scrapePool, discovered: one.discoveredLabels, labels: one.remote ? one.labels : { ...own?.labels, ...one.labels }, isRemote: one.remote === true })),
             ...told.droppedTargets.map((one) => ({ pool: one.scrapePool, discovered: one.discoveredLabels, labels: null })),
           ];
+          const empty = listEmptyJobs(told.droppedTargetCounts, told.activeTargets);
+          if (all.length === 0 && empty.length > 0) return <EmptyJobs jobs={empty} />;
           if (all.length === 0) return <Empty title="Nothing was discovered">Name targets under scrape_configs in the configuration file.</Empty>;
           const found = all.filter((one) => JSON.stringify([one.discovered, one.labels]).toLowerCase().includes(text.toLowerCase()));
           const unloaded = job ? new Map<string, number>() : countUnloaded(told);
@@ -138,6 +142,7 @@ export default function DiscoveryPage() {
                   </Card>
                 );
               })}
+              <EmptyJobs jobs={empty.filter(([name]) => name.toLowerCase().includes(text.toLowerCase()))} />
             </>
           );
         }}

@@ -10,6 +10,7 @@ import { type Rule, type RuleGroup, useApi } from '../api';
 import { useClusters } from '../clusters/known';
 import { ago, count, duration, plural, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, Notice, Page, Pill } from '../parts';
+import { RejectedResources } from '../resources';
 import { BackfillNotices, type IncompleteRules, indexIncompleteRules } from '../rules/backfill';
 import { findHealth, HEALTHS, Problems, rankRules, State } from '../rules/health';
 import { countClusters, joinNamesakes, NamesakeTable } from '../rules/namesakes';
@@ -92,6 +93,7 @@ export default function RulesPage() {
   return (
     <Page title="Rules">
       <FailedNotifications />
+      <RejectedResources kinds={['PrometheusRule']} />
       <Answered of={rules}>
         {({ groups }) => {
           if (groups.length === 0) {

@@ -8,6 +8,7 @@ import { type Target, type Targets, useApi } from '../api';
 import { useOwnAmongMany } from '../clusters/known';
 import { ago, quoted, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill, Yaml } from '../parts';
+import { EmptyJobs, listEmptyJobs, MONITOR_KINDS, RejectedResources } from '../resources';
 
 const EVERY_MS = 5000;
 /** With more targets than this, the jobs share that many rows at first. Targets that are down come first. */
@@ -64,11 +65,14 @@ export default function TargetsPage() {
   const targets = useApi<Targets>('targets', { state: 'active', discovered_labels: 'false' }, EVERY_MS);
   return (
     <Page title="Targets">
+      <RejectedResources kinds={MONITOR_KINDS} />
       <Answered of={targets}>
-        {({ activeTargets }) => {
+        {({ activeTargets, droppedTargetCounts }) => {
           // The targets of other clusters come with their external labels.
           const all = activeTargets.map((target) => (own && !target.remote ? { ...target, labels: { ...own.labels, ...target.labels } } : target));
+          const empty = listEmptyJobs(droppedTargetCounts, all);
           if (all.length === 0) {
+            if (empty.length > 0) return <EmptyJobs jobs={empty} />;
             return <Empty title="Nothing is scraped">Name targets under scrape_configs in the file of --config.file, and start Norn again.</Empty>;
           }
           const pools = [...new Set(all.map((target) => target.scrapePool))].sort();
@@ -108,6 +112,7 @@ export default function TargetsPage() {
                   </Card>
                 );
               })}
+              {!state && <EmptyJobs jobs={empty.filter(([name]) => (!pool || name === pool) && words.every((word) => name.toLowerCase().includes(word)))} />}
             </>
           );
         }}

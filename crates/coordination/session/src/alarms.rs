@@ -32,6 +32,8 @@ pub struct ClusterAlarms {
 #[derive(Debug)]
 struct AlarmState {
     description: String,
+    /// Those of its first cause. Other labels would make it another alert.
+    labels: LabelSet,
     starts_at_ms: TimestampMs,
     held_until_ms: TimestampMs,
     is_undecided: bool,
@@ -58,8 +60,8 @@ impl ClusterAlarms {
             let own = causes.iter().filter(|cause| {
                 cause.alarm == alarm.name() && (cause.entry == entry || cause.text.is_empty())
             });
-            let texts = own.map(|cause| cause.text.as_str()).collect();
-            is_due |= self.advance((alarm, entry), texts, now_ms);
+            let own: Vec<&AlarmCause> = own.collect();
+            is_due |= self.advance((alarm, entry), &own, now_ms);
         }
         if !is_due {
             return None;
@@ -77,7 +79,10 @@ impl ClusterAlarms {
                 state.ended_ms.unwrap_or(now_ms + valid_ms),
             );
             AlertNotice {
-                labels: notice.labels.with_defaults(&LabelSet::from_pairs([("entry", entry)])),
+                labels: notice
+                    .labels
+                    .with_defaults(&LabelSet::from_pairs([("entry", entry)]))
+                    .with_defaults(&state.labels),
                 ..notice
             }
         };
@@ -85,7 +90,8 @@ impl ClusterAlarms {
     }
 
     /// Returns whether the alarm begins or ends.
-    fn advance(&mut self, key: (Alarm, String), mut texts: Vec<&str>, now_ms: TimestampMs) -> bool {
+    fn advance(&mut self, key: (Alarm, String), causes: &[&AlarmCause], now_ms: TimestampMs) -> bool {
+        let mut texts: Vec<&str> = causes.iter().map(|cause| cause.text.as_str()).collect();
         let is_undecided = texts.contains(&"");
         texts.retain(|text| !text.is_empty());
         let description = texts.join("\n");
@@ -98,6 +104,7 @@ impl ClusterAlarms {
                     key,
                     AlarmState {
                         description,
+                        labels: LabelSet::from_pairs(causes.iter().flat_map(|cause| &cause.labels)),
                         starts_at_ms: now_ms,
                         held_until_ms: now_ms + hold_ms,
                         is_undecided: false,
@@ -156,12 +163,32 @@ mod tests {
     }
 
     #[test]
+    fn the_alert_of_an_entry_has_the_labels_of_its_owner_and_keeps_its_own() {
+        let own = std::sync::Arc::<crate::causes::OwnCauses>::default();
+        let labels = [("namespace", "shop"), ("severity", "none")];
+        let mut check = own
+            .check(Alarm::ConfigurationRejected, std::time::Duration::ZERO)
+            .for_entry("Probe shop/web")
+            .with_labels(labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+        check.report(Some("it is invalid".to_owned()));
+        let causes = own.to_wire(cluster::MemberRole::Scraper, "s");
+        let notices = ClusterAlarms::default().update(&causes, "", TimestampMs(0)).expect("a change");
+        let expected = [
+            ("alertname", "NornConfigurationRejected"),
+            ("entry", "Probe shop/web"),
+            ("namespace", "shop"),
+            ("severity", "warning"),
+        ];
+        assert_eq!(notices[0].labels, LabelSet::from_pairs(expected));
+    }
+
+    #[test]
     fn an_alarm_fires_at_once_and_outlasts_a_change_of_leader() {
         let mut alarms = ClusterAlarms::default();
         let cause = |text: &str| AlarmCause {
             alarm: "NornRulesFailing".to_owned(),
             text: text.to_owned(),
-            entry: String::new(),
+            ..AlarmCause::default()
         };
         let mut ends = |causes: &[AlarmCause], second: i64| {
             let notices = alarms.update(causes, "http://norn", TimestampMs(second * 1000))?;

@@ -75,6 +75,7 @@ impl OwnCauses {
             id: raised.last_id,
             alarm,
             entry: String::new(),
+            labels: BTreeMap::new(),
             delay,
             failing_since: None,
         }
@@ -133,6 +134,7 @@ pub struct AlarmCheck {
     id: u64,
     alarm: Alarm,
     entry: String,
+    labels: BTreeMap<String, String>,
     delay: Duration,
     failing_since: Option<Instant>,
 }
@@ -142,6 +144,13 @@ impl AlarmCheck {
     #[must_use]
     pub fn for_entry(mut self, entry: &str) -> Self {
         entry.clone_into(&mut self.entry);
+        self
+    }
+
+    /// Gives the alert of an entry more labels, by which it reaches the entry's owner.
+    #[must_use]
+    pub fn with_labels(mut self, labels: BTreeMap<String, String>) -> Self {
+        self.labels = labels;
         self
     }
 
@@ -165,7 +174,12 @@ impl AlarmCheck {
         }
         // It would keep the alerts of other entries from ending.
         raised.undecided.remove(&self.id);
-        let reported = AlarmCause { alarm: alarm.to_owned(), text: cause.clone(), entry: self.entry.clone() };
+        let reported = AlarmCause {
+            alarm: alarm.to_owned(),
+            text: cause.clone(),
+            entry: self.entry.clone(),
+            labels: self.labels.clone().into_iter().collect(),
+        };
         if raised.by_id.insert(self.id, reported).is_none() {
             warn!(alarm, cause, "alarm raised");
             self.causes.count(self.alarm, 1);

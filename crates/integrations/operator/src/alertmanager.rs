@@ -52,7 +52,7 @@ impl OperatorFollower {
         check: impl Fn(&F, &str) -> Result<Vec<String>, E> + Send + Sync + 'static,
         resources: watch::Sender<Option<AlertmanagerResources>>,
     ) {
-        let mut follower = ResourceFollower::new(self.connect().await, &self.config);
+        let mut follower = ResourceFollower::connect(&self).await;
         let own_namespace = follower.namespace.clone();
         let trusted = self.config.file_namespaces.clone().unwrap_or_else(|| vec![own_namespace.clone()]);
         let strategy = self.config.matcher_strategy;
@@ -69,7 +69,12 @@ impl OperatorFollower {
             let warnings =
                 check(&current.borrow(), &text).map_err(|error| anyhow::Error::from_boxed(error.into()))?;
             let name = format!("{}/{}", resource.namespace, resource.name);
-            Ok(TranslatedResource { made: vec![(name, Secret::new(text))], warnings, of_tenant: None })
+            Ok(TranslatedResource {
+                made: vec![(name, Secret::new(text))],
+                warnings,
+                skipped: Vec::new(),
+                of_tenant: None,
+            })
         };
         follower.follow::<AlertmanagerConfigResource>(&self.config.alertmanager_configs, Box::new(translate));
         let publish =
@@ -216,7 +221,7 @@ fn check_untrusted(receiver: &Object, namespace: &str) -> anyhow::Result<()> {
     let refusal = |what: &str, remedy: &str| {
         Err(anyhow!(
             "{what}, which resources of namespace {namespace:?} may not: {remedy}, or add the namespace to \
-             norn.operator.file_namespaces"
+             norn.operator.file_namespaces (fileNamespaces in the chart)"
         ))
     };
     if let Some(key) = receiver.values().find_map(files::first_file) {

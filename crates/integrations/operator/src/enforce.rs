@@ -46,8 +46,7 @@ impl NamespaceEnforcer {
         for rule in rules_of(groups) {
             // An expression may also be an integer, which selects nothing.
             if let Some(text) = rule["expr"].as_str() {
-                let name = rule.get("alert").unwrap_or(&rule["record"]);
-                let expr = promql::parse(text).with_context(|| format!("rule {name}: invalid expression"))?;
+                let expr = promql::parse(text).context("could not parse expression")?;
                 rule["expr"] = json!(expr.with_enforced_matcher(&matcher).to_string());
             }
         }

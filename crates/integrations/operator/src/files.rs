@@ -21,7 +21,7 @@ pub(super) fn check(jobs: &mut [Value], namespace: &str, allowed: &[String]) -> 
     if let Some(key) = jobs.iter().find_map(first_file) {
         bail!(
             "{key} names a file of the scraper, which resources of namespace {namespace:?} may not: take a Secret, or add it to \
-             norn.operator.file_namespaces"
+             norn.operator.file_namespaces (fileNamespaces in the chart)"
         );
     }
     for job in jobs {

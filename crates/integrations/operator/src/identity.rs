@@ -23,7 +23,7 @@ pub(super) fn check(jobs: &[Arc<ScrapeConfig>], namespace: &str, allowed: &[Stri
         if let Some(remedy) = discovery.missing_credentials() {
             bail!(
                 "{}_sd_configs would use the scraper's cloud identity, which resources of namespace {namespace:?} may not: \
-                 {remedy}, or add the namespace to norn.operator.file_namespaces",
+                 {remedy}, or add the namespace to norn.operator.file_namespaces (fileNamespaces in the chart)",
                 discovery.mechanism()
             );
         }

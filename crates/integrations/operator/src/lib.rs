@@ -5,8 +5,8 @@
 //!    their namespaces.
 //! 2. Each becomes jobs in the configuration's own schema, or a rule file (`translate`), with the secrets it names put in
 //!    (`keys`, `secrets`). The result is validated like a configuration file.
-//! 3. An invalid resource is skipped without affecting others: an event on it says why, and a metric counts it.
-//!
+//! 3. An invalid resource is skipped without affecting others: an event on it and an alarm say why (`rejections`), and a
+//!    metric counts it. Of a `PrometheusRule` only the invalid rules are skipped (`rule_errors`).
 //! 4. Only resources of some namespaces may name files of this process (`files`) or use its cloud identity (`identity`).
 //!
 //! Not here: sharding. Scrapers share targets by themselves, and rulers the groups of rules.
@@ -18,12 +18,13 @@ mod files;
 mod identity;
 mod keys;
 mod limits;
+mod rejections;
 mod resources;
+mod rule_errors;
 mod secrets;
 mod translate;
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -38,12 +39,15 @@ use discovery::kubernetes::{
 use discovery::{DiscoveryConfig, ScrapeConfig};
 use futures::future::BoxFuture;
 use futures::future::select_all;
+use session::ClusterSession;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 pub use self::alertmanager::AlertmanagerResources;
+pub use self::rule_errors::RuleManifest;
 use enforce::NamespaceEnforcer;
 use limits::{LimitNotice, TenantUse};
+use rejections::{AlarmSession, Rejection, RejectionAlarms, Rejections};
 use resources::{
     NamespaceLabels, OperatorResource, PodMonitor, Probe, PrometheusRule, ResourceMetadata,
     ScrapeConfigResource, ServiceMonitor,
@@ -66,10 +70,11 @@ pub struct OperatorFollower {
     config: OperatorConfig,
     clusters: KubernetesClusters,
     tenants: FollowedTenants,
+    alarms: Option<AlarmSession>,
 }
 
-fn owner_of(tenants: &FollowedTenants, resource: &ResourceMetadata) -> Option<NamespaceOwner> {
-    tenants.as_ref()?.borrow().confinement(&resource.namespace)
+fn owner_of(tenants: &FollowedTenants, namespace: &str) -> Option<NamespaceOwner> {
+    tenants.as_ref()?.borrow().confinement(namespace)
 }
 
 /// Result of translating a resource.
@@ -77,6 +82,8 @@ struct TranslatedResource<T> {
     made: Vec<T>,
     /// Warnings about parts of the resource that have no effect.
     warnings: Vec<String>,
+    /// The invalid parts that `made` lacks, each with its error.
+    skipped: Vec<String>,
     /// `None` unless the limits of a tenant apply.
     of_tenant: Option<TenantUse>,
 }
@@ -99,13 +106,19 @@ struct FollowedKind<T> {
 impl OperatorFollower {
     /// Creates the follower; it sends no request before it runs.
     pub fn new(config: OperatorConfig, clusters: KubernetesClusters) -> Self {
-        Self { config, clusters, tenants: None }
+        Self { config, clusters, tenants: None, alarms: None }
     }
 
     /// Confines the monitors and rules outside the platform's namespaces to their tenants.
     #[must_use]
     pub fn with_tenants(self, tenants: FollowedTenants) -> Self {
         Self { tenants, ..self }
+    }
+
+    /// Raises an alarm through this session for each resource that is skipped.
+    #[must_use]
+    pub fn with_alarms(self, session: Arc<ClusterSession>) -> Self {
+        Self { alarms: Some(AlarmSession(session)), ..self }
     }
 
     /// Keeps the jobs in line with the resources, until it is dropped. `global` supplies the settings that they leave out.
@@ -121,7 +134,7 @@ impl OperatorFollower {
                     + Sync,
             >;
             let config = &self.config;
-            let mut follower = ResourceFollower::new(self.connect().await, config);
+            let mut follower = ResourceFollower::connect(&self).await;
             let own_namespace = || vec![follower.namespace.clone()];
             let file_namespaces = config.file_namespaces.clone().unwrap_or_else(own_namespace);
             let enforcer = NamespaceEnforcer::new(&config.enforced, &follower.namespace);
@@ -136,7 +149,7 @@ impl OperatorFollower {
                     let mut jobs = translate(resource, secrets)?;
                     files::check(&mut jobs, &resource.namespace, &file_namespaces)?;
                     enforcer.apply_to_jobs(kind, resource, &mut jobs);
-                    let owner = owner_of(&tenants, resource);
+                    let owner = owner_of(&tenants, &resource.namespace);
                     let narrowed =
                         owner.as_ref().and_then(|owner| confine::jobs(owner, &resource.namespace, &mut jobs));
                     let mut translated = jobs_of(jobs, &global.borrow(), &server, &enforced)?;
@@ -168,7 +181,6 @@ impl OperatorFollower {
                 .follow::<Probe>(&config.probes, checked(EnforcedKind::Probes, Box::new(translate::probe)));
             let scrape_config = checked(EnforcedKind::ScrapeConfigs, Box::new(translate::scrape_config));
             follower.follow::<ScrapeConfigResource>(&config.scrape_configs, scrape_config);
-            follower.tenants = self.tenants.clone();
             let is_first = AtomicBool::new(true);
             let publish = |made, _| {
                 // Even an empty first list is news: it tells that the resources have been read.
@@ -184,28 +196,30 @@ impl OperatorFollower {
 
     /// Keeps the rules in line with the `PrometheusRule`s, until it is dropped. `read` is given the name and the text of a rule
     /// file and what it is confined to, and returns what is kept of it, or why it is not valid.
-    pub async fn run_rules<
-        T: Clone + PartialEq + Send + Sync + 'static,
-        E: Into<Box<dyn Error + Send + Sync>> + 'static,
-    >(
+    pub async fn run_rules<T: Clone + PartialEq + Send + Sync + 'static>(
         self,
-        read: fn(&str, &str, Option<NamespaceOwner>) -> Result<T, E>,
+        read: fn(&str, &str, Option<NamespaceOwner>) -> Result<T, String>,
         rules: watch::Sender<Arc<[T]>>,
     ) {
-        let mut follower = ResourceFollower::new(self.connect().await, &self.config);
+        let mut follower = ResourceFollower::connect(&self).await;
         let enforcer = NamespaceEnforcer::new(&self.config.enforced, &follower.namespace);
-        follower.tenants = self.tenants.clone();
         let tenants = self.tenants.clone();
         let translate = move |resource: &ResourceMetadata, _: &ReadSecrets| {
             let file = format!("{}-{}-{}.yaml", resource.namespace, resource.name, resource.uid);
-            let mut groups = translate::rule_groups(resource);
-            enforcer.apply_to_rules(resource, &mut groups)?;
-            let owner = owner_of(&tenants, resource).inspect(|owner| confine::rules(owner, &mut groups));
-            let of_tenant = owner.clone().map(|owner| TenantUse::from_rules(owner, resource, &groups));
-            let text = serde_json::json!({ "groups": groups }).to_string();
-            let made =
-                vec![read(&file, &text, owner).map_err(|error| anyhow::Error::from_boxed(error.into()))?];
-            Ok(TranslatedResource { made, warnings: Vec::new(), of_tenant })
+            let owner = owner_of(&tenants, &resource.namespace);
+            let read_confined = |groups: &serde_json::Value| {
+                let mut groups = groups.clone();
+                enforcer.apply_to_rules(resource, &mut groups).map_err(|error| service::chain(&*error))?;
+                if let Some(owner) = &owner {
+                    confine::rules(owner, &mut groups);
+                }
+                read(&file, &rule_errors::write_file(&groups), owner.clone())
+            };
+            let mut groups = translate::rule_groups(&resource.spec, resource.rule_scope.as_deref());
+            let (rules, skipped) =
+                rule_errors::read_valid_rules(&mut groups, read_confined).map_err(anyhow::Error::msg)?;
+            let of_tenant = owner.map(|owner| TenantUse::from_rules(owner, resource, &groups));
+            Ok(TranslatedResource { made: vec![rules], warnings: Vec::new(), skipped, of_tenant })
         };
         follower.follow::<PrometheusRule>(&self.config.rules, Box::new(translate));
         // Rules do not depend on the `global` section.
@@ -234,8 +248,8 @@ struct ResourceFollower<T> {
     /// A change of these translates all resources again.
     tenants: FollowedTenants,
     secrets: ReadSecrets,
-    /// Why resources are left out, by kind, namespace and name.
-    rejected: ResourceMessages,
+    rejected: Rejections,
+    alarms: RejectionAlarms,
     /// Warnings about parts of resources that have no effect.
     warned: ResourceMessages,
     /// What teams were told about their limits.
@@ -249,17 +263,19 @@ type ResourceKey = (&'static str, String, String);
 type ResourceMessages = BTreeMap<ResourceKey, String>;
 
 impl<T> ResourceFollower<T> {
-    fn new(cluster: Arc<KubernetesCluster>, config: &OperatorConfig) -> Self {
-        let namespace = config.namespace.clone();
+    async fn connect(operator: &OperatorFollower) -> Self {
+        let cluster = operator.connect().await;
+        let namespace = operator.config.namespace.clone();
         Self {
             namespace: namespace.unwrap_or_else(|| cluster.client.default_namespace().to_owned()),
             cluster,
             followed: Vec::new(),
             namespaces: None,
             changes: Vec::new(),
-            tenants: None,
+            tenants: operator.tenants.clone(),
             secrets: ReadSecrets::default(),
-            rejected: ResourceMessages::new(),
+            rejected: Rejections::new(),
+            alarms: RejectionAlarms::new(operator.alarms.clone()),
             warned: ResourceMessages::new(),
             limited: BTreeMap::new(),
         }
@@ -315,8 +331,8 @@ impl<T> ResourceFollower<T> {
                 global.borrow_and_update();
                 let made = self.make().await;
                 let unwatched = error.iter().map(|reason| format!("cannot watch resources: {reason}"));
-                let left_out = self.rejected.iter().map(|((kind, namespace, name), reason)| {
-                    format!("{kind} {namespace}/{name} is left out: {reason}")
+                let left_out = self.rejected.iter().map(|((kind, namespace, name), rejection)| {
+                    format!("{kind} {namespace}/{name} is left out: {}", rejection.reason)
                 });
                 publish(made, unwatched.chain(left_out).collect());
             }
@@ -357,7 +373,7 @@ impl<T> ResourceFollower<T> {
         let namespaces = self.namespaces.as_ref().map(|watch| watch.objects());
         let mut made = Vec::new();
         let mut uses = Vec::new();
-        let mut rejected = ResourceMessages::new();
+        let mut rejected = Rejections::new();
         let mut warned = ResourceMessages::new();
         for followed in &self.followed {
             for ((namespace, name), resource) in followed.watch.objects().iter() {
@@ -374,23 +390,34 @@ impl<T> ResourceFollower<T> {
                 }
                 self.secrets.read(&self.cluster, namespace, &resource.spec).await;
                 let key = (followed.kind, namespace.clone(), name.clone());
+                let owner = || owner_of(&self.tenants, namespace);
                 match (followed.translate)(resource, &self.secrets) {
                     Ok(translated) => {
                         made.push((key.clone(), translated.made));
                         uses.extend(translated.of_tenant.map(|used| (key.clone(), used)));
+                        if !translated.skipped.is_empty() {
+                            rejected.insert(
+                                key.clone(),
+                                Rejection::for_part(translated.skipped.join("; "), owner()),
+                            );
+                        }
                         if !translated.warnings.is_empty() {
                             warned.insert(key, translated.warnings.join("; "));
                         }
                     }
-                    Err(error) => drop(rejected.insert(key, service::chain(&*error))),
+                    Err(error) => {
+                        drop(rejected.insert(key, Rejection::for_whole(service::chain(&*error), owner())))
+                    }
                 }
             }
         }
         self.tell_limited(limits::notices(uses)).await;
         for (key, notice) in self.limited.iter().filter(|(_, notice)| notice.limit == TenantLimit::Rules) {
-            rejected.insert(key.clone(), notice.message.clone());
+            let (_, namespace, _) = key;
+            let owner = owner_of(&self.tenants, namespace);
+            rejected.insert(key.clone(), Rejection::for_whole(notice.message.clone(), owner));
         }
-        made.retain(|(key, _)| !rejected.contains_key(key));
+        made.retain(|(key, _)| rejected.get(key).is_none_or(|rejection| rejection.is_partial));
         self.tell_rejected(rejected).await;
         for (key, warning) in warned.iter().filter(|(key, warning)| self.warned.get(key) != Some(warning)) {
             let (kind, namespace, name) = key;
@@ -422,18 +449,24 @@ impl<T> ResourceFollower<T> {
         }
     }
 
-    /// Logs, counts and reports on the resources themselves why they are left out; once for each reason.
-    async fn tell_rejected(&mut self, rejected: ResourceMessages) {
+    /// Counts the skipped resources, and says why in the log, an alarm and an event; once for each reason.
+    async fn tell_rejected(&mut self, rejected: Rejections) {
         for kind in self.followed.iter().map(|followed| followed.kind) {
             let count = rejected.keys().filter(|(of, ..)| *of == kind).count();
             self.cluster.set_rejected_resources(kind, count);
         }
-        for (key, reason) in &rejected {
-            if self.rejected.get(key) != Some(reason) {
+        self.alarms.retain(&rejected);
+        for (key, rejection) in &rejected {
+            if self.rejected.get(key) != Some(rejection) {
                 let (kind, namespace, name) = key;
-                warn!(kind, namespace, name, error = reason, "ignoring an invalid resource");
-                let message = format!("{kind} {name:?} was rejected due to invalid configuration: {reason}");
-                self.write_event(key, "InvalidConfiguration", message).await;
+                let error = &rejection.reason;
+                if rejection.is_partial {
+                    warn!(kind, namespace, name, error, "ignoring the invalid rules of a resource");
+                } else {
+                    warn!(kind, namespace, name, error, "ignoring an invalid resource");
+                }
+                self.alarms.raise(key, rejection);
+                self.write_event(key, "InvalidConfiguration", rejection.describe_for_event(key)).await;
             }
         }
         self.rejected = rejected;
@@ -475,6 +508,7 @@ fn jobs_of(
     Ok(TranslatedResource {
         made: file.jobs.into_iter().map(Arc::new).collect(),
         warnings: file.warnings,
+        skipped: Vec::new(),
         of_tenant: None,
     })
 }

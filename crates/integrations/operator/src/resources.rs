@@ -28,7 +28,7 @@ pub(super) struct ResourceMetadata {
 }
 
 /// Sets `scope` for all groups of a `PrometheusRule`: the API server removes keys of a group that the operator does not know.
-const RULE_SCOPE_ANNOTATION: &str = "norn/rule-scope";
+pub(super) const RULE_SCOPE_ANNOTATION: &str = "norn/rule-scope";
 
 /// A kind of resources, by its user-facing name.
 pub(super) trait OperatorResource: ObjectKind<Kept = ResourceMetadata> {

@@ -92,6 +92,13 @@ impl ReadSecrets {
         let key = (wanted.store, namespace.to_owned(), wanted.name.to_owned());
         let texts = self.current.get(&key).context("not read")?.as_ref().map_err(|error| {
             let kind = if wanted.store == TextStore::Secret { "secret" } else { "config map" };
+            if matches!(error, kube::Error::Api(status) if status.code == 403) {
+                return anyhow!(
+                    "{kind} {:?}: Norn's account may not read it (403): add {namespace:?} to the chart's secretNamespaces, or let that \
+                     account get secrets and configmaps there",
+                    wanted.name
+                );
+            }
             anyhow!("{kind} {:?}: {}", wanted.name, reason(error))
         })?;
         let text = texts.get(wanted.key).map(String::as_str);

@@ -273,17 +273,27 @@ async fn the_scraper_s_identity_is_for_namespaces_that_may_name_files() {
 }
 
 #[tokio::test]
-async fn rules_are_read_as_files() {
+async fn rules_are_read_as_files_without_their_invalid_parts() {
     let api = KubeApi::start().await.expect("a free port");
     let group =
         json!({"name": "g", "partial_response_strategy": "abort", "rules": [{"record": "r", "expr": 1}]});
     api.put("prometheusrules", resource("own", "good", json!({"groups": [group]})));
-    api.put("prometheusrules", resource("own", "bad", json!({"groups": [{"rules": []}]})));
+    api.put("prometheusrules", resource("own", "bad", json!({"groups": 7})));
+    let alert = |name: &str, pending: &str| json!({"alert": name, "expr": "up", "for": pending});
+    let groups = json!([
+        {"rules": [alert("InBadGroup", "1m")]},
+        {"name": "g", "rules": [alert("Before", "1m"), alert("Typo", "soon"), alert("After", "1m")]},
+        {"name": "g", "rules": [alert("InSecondGroup", "1m")]},
+        {"name": "h", "rules": [alert("Other", "1m")]},
+    ]);
+    api.put("prometheusrules", resource("own", "mixed", json!({ "groups": groups })));
     let config = OperatorConfig { rules: selection(Some(json!({})), None), ..operator_config(&api) };
     let rules = watch::Sender::new(Arc::from([]));
     let mut seen = rules.subscribe();
     let read = |file: &str, text: &str, _| match config::rules::parse(text) {
-        Ok(rules) => Ok((file.to_owned(), rules.groups[0].rules.clone())),
+        Ok(rules) => {
+            Ok((file.to_owned(), Vec::from_iter(rules.groups.into_iter().flat_map(|group| group.rules))))
+        }
         Err(error) => Err(error.to_string()),
     };
     let running =
@@ -291,13 +301,21 @@ async fn rules_are_read_as_files() {
     let found = tokio::time::timeout(HUNG, seen.wait_for(|rules| !rules.is_empty())).await;
     let found = found.expect("the rules come").expect("the operator's part goes on").clone();
     running.abort();
-    let [(file, rules)] = &found[..] else { panic!("{found:?}") };
+    let [(file, rules), (_, kept)] = &found[..] else { panic!("{found:?}") };
     assert_eq!(file, "own-good-u.yaml");
     assert!(
         matches!(&rules[..], [config::rules::RuleConfig::Recording(rule)] if rule.expr == "1"),
         "{rules:?}"
     );
-    assert!(api.created()[0]["message"].to_string().contains("Groupname must not be empty"));
+    assert_eq!(Vec::from_iter(kept.iter().map(|rule| rule.name())), ["Before", "After", "Other"]);
+    let events = api.created();
+    let [bad, mixed] = [0, 1].map(|index| events[index]["message"].as_str().expect("a text"));
+    assert!(bad.starts_with(r#"PrometheusRule "bad" was rejected due to"#), "{bad}");
+    for part in
+        ["partly rejected", "Groupname must not be empty", r#"group "g", rule "Typo""#, r#"second group "g""#]
+    {
+        assert!(mixed.contains(part), "{part} in {mixed}");
+    }
 }
 
 #[tokio::test]
@@ -379,7 +397,7 @@ fn rules_read_and_write_only_their_namespace() {
             rule_scope: Some("all".to_owned()),
             spec: json!({"groups": [{"name": "g", "rules": [rule]}]}),
         };
-        let mut groups = translate::rule_groups(&metadata);
+        let mut groups = translate::rule_groups(&metadata.spec, metadata.rule_scope.as_deref());
         assert_eq!(groups[0]["scope"], "all");
         let applied =
             NamespaceEnforcer::new(&enforcing(json!(null)), "own").apply_to_rules(&metadata, &mut groups);
@@ -398,7 +416,7 @@ fn rules_read_and_write_only_their_namespace() {
     let labelled = |namespace: &str| json!({"expr": 1, "labels": {"namespace": namespace, "a": "b"}});
     assert_eq!(enforced("t", labelled("other")), Ok(labelled("t")));
     let error = enforced("t", json!({"alert": "A", "expr": "a{"})).expect_err("invalid");
-    assert!(error.starts_with(r#"rule "A": invalid expression: "#), "{error}");
+    assert!(error.starts_with("could not parse expression: "), "{error}");
 }
 
 /// What the operator makes of keys that are easily forgotten.

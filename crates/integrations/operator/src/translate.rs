@@ -56,11 +56,11 @@ const BARE_JOB_SIZE: usize = 20;
 /// This many bytes of text count as much as one setting.
 const TEXT_BYTES_PER_SETTING: usize = 64;
 
-/// Returns the groups of a `PrometheusRule`.
-pub(super) fn rule_groups(resource: &ResourceMetadata) -> Value {
-    let mut groups = resource.spec["groups"].clone();
+/// Returns the groups of a `PrometheusRule`, with the scope from its annotation.
+pub(super) fn rule_groups(spec: &Value, scope: Option<&str>) -> Value {
+    let mut groups = spec["groups"].clone();
     for group in groups.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
-        if let Some(scope) = &resource.rule_scope {
+        if let Some(scope) = scope {
             group.insert("scope".to_owned(), json!(scope));
         }
     }

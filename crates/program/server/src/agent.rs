@@ -17,6 +17,8 @@ pub(crate) const ROLES: [MemberRole; 3] = [MemberRole::Ingester, MemberRole::Que
 
 /// How the paths below `/api/v1/` begin that an agent serves.
 const SERVED_API: [&str; 6] = ["features", "notifications", "openapi", "scrape_pools", "status/", "targets"];
+/// The parameter with which the web page asks `/api/v1/rules` for the alarms.
+const ALARMS_ONLY: &str = "rule_group%5B%5D=alarms";
 /// How the other paths begin that read or write samples.
 const REFUSED_PATHS: [&str; 4] = ["/federate", "/metrics/", "/otlp/", "/v1/"];
 const REFUSAL: &str = r#"{"status":"error","errorType":"execution","error":"unavailable in agent mode: use the server that remote_write names"}"#;
@@ -52,6 +54,10 @@ pub(crate) fn restrict(router: Router) -> Router {
 async fn refuse_samples(request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let is_served = match path.strip_prefix("/api/v1/") {
+        // An agent has no rules, but its page Targets needs the alarms about rejected monitors.
+        Some("rules") => {
+            request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == ALARMS_ONLY))
+        }
         Some(route) => SERVED_API.iter().any(|served| route.starts_with(served)),
         None => !REFUSED_PATHS.iter().any(|refused| path.starts_with(refused)),
     };

@@ -43,14 +43,16 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
         memory: Some(Arc::clone(&builder.process.memory)),
     };
     let store = ClusterStore::new(
-        session,
+        Arc::clone(&session),
         settings.config.global.external_labels.clone(),
         config.external_url.clone(),
     );
     let notifier = Arc::new(NotifierRole::new(config, builder.context, store.clone(), setup));
     let operator = settings.config.norn.operator.as_ref();
     if let Some(operator) = operator.filter(|operator| operator.alertmanager_configs.objects.is_some()) {
-        let operator = OperatorFollower::new(operator.clone(), builder.clusters());
+        let operator = OperatorFollower::new(operator.clone(), builder.clusters())
+            .with_tenants(builder.process.admission.tenants())
+            .with_alarms(session);
         notifier.follow_resources(operator, |name| std::env::var(name).ok()).await;
     }
     builder.reloaded().notifier = Some(Arc::clone(&notifier));

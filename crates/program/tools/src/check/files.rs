@@ -61,13 +61,15 @@ struct RuleChecks<'a> {
     syntax: RuleSyntax,
     /// The default evaluation interval; `None` if unknown.
     interval_ms: Option<u64>,
+    /// Whether a file may hold `PrometheusRule`s. One that a configuration names may not.
+    takes_manifests: bool,
 }
 
 impl<'a> RuleChecks<'a> {
     fn new(lint: &'a [LintScope], ignores_unknown_fields: bool) -> Self {
         let unknown_keys = if ignores_unknown_fields { UnknownKeys::Ignored } else { UnknownKeys::Refused };
         let syntax = RuleSyntax { unknown_keys, ..RuleSyntax::default() };
-        Self { lint, syntax, interval_ms: None }
+        Self { lint, syntax, interval_ms: None, takes_manifests: false }
     }
 }
 
@@ -263,10 +265,11 @@ fn lint_intervals(config: &Config, outcome: &mut CheckOutcome) {
     }
 }
 
-/// Checks rule files, or one from standard input.
+/// Checks rule files and manifests, or one from standard input.
 pub(super) fn rules(flags: &CheckRulesFlags) -> Result<(), FatalError> {
     let mut outcome = CheckOutcome::default();
-    let checks = RuleChecks::new(&flags.lint, flags.ignore_unknown_fields);
+    let checks =
+        RuleChecks { takes_manifests: true, ..RuleChecks::new(&flags.lint, flags.ignore_unknown_fields) };
     if flags.rule_files.is_empty() {
         println!("Checking standard input");
         let mut bytes = Vec::new();
@@ -275,8 +278,7 @@ pub(super) fn rules(flags: &CheckRulesFlags) -> Result<(), FatalError> {
             .map_err(|error| error.to_string())
             .and_then(|_| config::decode(bytes).map_err(|error| error.to_string()));
         let text = text.map_err(|error| FatalError::failed(format!("standard input: {error}")))?;
-        let read = ruler::parse_rules(Path::new("standard input"), &text, checks.syntax);
-        judge(read, &checks, &mut outcome);
+        check_rule_text(Path::new("standard input"), &text, &checks, &mut outcome);
     }
     flags.rule_files.iter().for_each(|file| check_rules(file, &checks, &mut outcome));
     outcome.into_result(flags.lint_fatal)
@@ -285,10 +287,27 @@ pub(super) fn rules(flags: &CheckRulesFlags) -> Result<(), FatalError> {
 fn check_rules(file: &Path, checks: &RuleChecks<'_>, outcome: &mut CheckOutcome) {
     println!("Checking {}", file.display());
     match config::read_text(file) {
-        Ok(text) => judge(ruler::parse_rules(file, &text, checks.syntax), checks, outcome),
+        Ok(text) => check_rule_text(file, &text, checks, outcome),
         Err(error) => outcome.error(format!("{}: {error}", file.display())),
     }
     println!();
+}
+
+fn check_rule_text(file: &Path, text: &str, checks: &RuleChecks<'_>, outcome: &mut CheckOutcome) {
+    let manifests =
+        if checks.takes_manifests { ruler::check_manifests(text, checks.syntax) } else { Ok(Vec::new()) };
+    match manifests {
+        Err(error) => outcome.error(format!("{}: {error}", file.display())),
+        Ok(manifests) if manifests.is_empty() => {
+            judge(ruler::parse_rules(file, text, checks.syntax), checks, outcome)
+        }
+        Ok(manifests) => {
+            for (name, read) in manifests {
+                println!("  PrometheusRule {name:?}");
+                judge(read, checks, outcome);
+            }
+        }
+    }
 }
 
 fn judge(read: Result<RuleFile, Vec<String>>, checks: &RuleChecks<'_>, outcome: &mut CheckOutcome) {

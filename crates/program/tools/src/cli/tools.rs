@@ -228,7 +228,7 @@ pub struct CheckConfigFlags {
 /// `norn check rules`.
 #[derive(Args, Clone, Debug)]
 pub struct CheckRulesFlags {
-    /// Rule files; standard input when none is given
+    /// Rule files or PrometheusRule manifests; standard input when none is given
     #[arg(value_name = "RULE-FILE")]
     pub(crate) rule_files: Vec<PathBuf>,
     /// Lint checks to run

@@ -27,9 +27,19 @@ pub async fn own_targets(
         found
             .active
             .retain(|target| caller.own().contains(|label| target.labels.get(label).map(String::as_str)));
-        found.unlisted_dropped.clear();
+        // Its own monitors stay, so that one without targets shows.
+        found.unlisted_dropped.retain(|pool, _| is_own_monitor(pool, caller));
+        found.unlisted_dropped.values_mut().for_each(|count| *count = 0);
     }
     Ok(found)
+}
+
+/// Returns whether a job, such as `serviceMonitor/shop/web/0`, is that of a resource in a namespace that is the caller's value.
+fn is_own_monitor(pool: &str, caller: &Caller) -> bool {
+    let mut parts = pool.split('/');
+    let is_monitor = matches!(parts.next(), Some("serviceMonitor" | "podMonitor" | "probe" | "scrapeConfig"));
+    let namespace = parts.next();
+    is_monitor && caller.own().contains(|label| namespace.filter(|_| label == "namespace"))
 }
 
 /// Returns the metadata of the caller's targets, as [`TargetsSource::metadata`] does of all.
@@ -58,8 +68,10 @@ pub async fn own_rules(
         return source.groups(wanted, clusters).await;
     }
     let mut found = source.groups(AlertList::Listed, clusters).await?;
-    // The cause of an alarm may name any tenant's series or rules.
-    found.alarms.clear();
+    for group in &mut found.alarms {
+        group.rules.retain(|alarm| is_about_own_resource(alarm, caller));
+    }
+    found.alarms.retain(|group| !group.rules.is_empty());
     for group in &mut found.groups {
         group.rules.retain_mut(|rule| keep_own(rule, caller, wanted));
         // A reason may name any series.
@@ -69,6 +81,13 @@ pub async fn own_rules(
     }
     found.groups.retain(|group| !group.rules.is_empty());
     Ok(found)
+}
+
+/// Returns whether an alarm is about a rejected resource of the caller. The cause of another may name any tenant's series or rules.
+fn is_about_own_resource(alarm: &Rule, caller: &Caller) -> bool {
+    let RuleKind::Alerting { alerts: Some(alerts), .. } = &alarm.kind else { return false };
+    let [alert] = alerts.as_slice() else { return false };
+    !alert.labels.get("resource").is_empty() && caller.own().contains(|label| Some(alert.labels.get(label)))
 }
 
 /// Takes out of a rule what is another's; returns whether it is shown.
@@ -91,4 +110,59 @@ fn keep_own(rule: &mut Rule, caller: &Caller, wanted: AlertList) -> bool {
     }
     *alerts = (wanted != AlertList::LeftOut).then_some(kept);
     is_own || has_alerts
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{LabelSet, TenantScope, TimestampMs};
+
+    use super::*;
+    use crate::sources::ActiveAlert;
+
+    fn make_caller(label: &str) -> Caller {
+        let scope = TenantScope::from_values(label, ["shop".to_owned()].into()).expect("one value");
+        Caller::for_rule("shop", scope, None)
+    }
+
+    #[test]
+    fn a_tenant_sees_only_the_alarms_about_its_resources() {
+        for (label, labels, is_shown) in [
+            ("namespace", &[("resource", "Probe"), ("namespace", "shop")][..], true),
+            ("namespace", &[("resource", "Probe"), ("namespace", "bank")], false),
+            ("team", &[("resource", "Probe"), ("namespace", "bank"), ("team", "shop")], true),
+            ("team", &[("resource", "Probe"), ("namespace", "shop")], false),
+            // Every alarm of another cluster has that cluster's external labels.
+            ("cluster", &[("cluster", "shop")], false),
+        ] {
+            let alert = ActiveAlert {
+                labels: LabelSet::from_pairs(labels.iter().copied()),
+                annotations: Default::default(),
+                state: "firing",
+                active_at_ms: TimestampMs(0),
+                kept_since_ms: None,
+                value: 1.0,
+            };
+            let kind = RuleKind::Alerting {
+                state: "firing".to_owned(),
+                for_seconds: 0.0,
+                keep_firing_for_seconds: 0.0,
+                annotations: Default::default(),
+                alerts: Some(vec![alert]),
+            };
+            let alarm = Rule { kind, ..Rule::default() };
+            assert_eq!(is_about_own_resource(&alarm, &make_caller(label)), is_shown, "{label}: {labels:?}");
+        }
+    }
+
+    #[test]
+    fn a_tenant_sees_only_the_empty_jobs_of_its_namespaces() {
+        for (label, pool, is_shown) in [
+            ("namespace", "serviceMonitor/shop/web/0", true),
+            ("namespace", "serviceMonitor/bank/shop/0", false),
+            ("namespace", "other/shop", false),
+            ("team", "serviceMonitor/shop/web/0", false),
+        ] {
+            assert_eq!(is_own_monitor(pool, &make_caller(label)), is_shown, "{label}: {pool}");
+        }
+    }
 }
