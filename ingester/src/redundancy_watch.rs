@@ -3,6 +3,9 @@
 //! Every ingester times the absences of dead members, so that a new control leader continues the alarms; only a leader raises
 //! them. The leader also surveys the replicas of the live ones, and tells the planner which disks hang.
 //! Lost redundancy ends when every group is known to have a voter to spare, and not when one absence gives way to another.
+//!
+//! An ingester that is down usually returns or is replaced without a person, so the alarm begins as a warning. Nothing mends one
+//! that lives and is stuck, so for that it is critical from the start.
 
 mod stalls;
 
@@ -12,7 +15,7 @@ use std::time::Duration;
 
 use alerts::Alarm;
 use arc_swap::ArcSwap;
-use cluster::{LostRedundancy, MemberRole};
+use cluster::{LostRedundancy, MemberRole, ReplicaFault};
 use control::ControlPlane;
 use model::NodeId;
 use prometheus_client::metrics::gauge::Gauge;
@@ -31,6 +34,9 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
 /// After an election or an outage every member gets a fresh lease, so the state shows who is down only after this many
 /// lease durations.
 const LEASES_TO_SETTLE: u32 = 2;
+/// When the absence of an ingester becomes critical. A cloud needs six minutes or more to move the volume of a dead node, and
+/// the ingester then has to replay its log.
+const CRITICAL_AFTER: Duration = Duration::from_secs(15 * 60);
 const UNSETTLED: &str = "an ingester was down, and it is not known yet whether all are back";
 
 /// Watches the voters of all groups.
@@ -51,6 +57,16 @@ struct VoterAbsences {
     /// The sum of a voter's absences, and when it was last absent.
     voters: BTreeMap<NodeId, (Duration, Instant)>,
     updated: Option<Instant>,
+}
+
+/// Times the voters that cannot be spared.
+#[derive(Default)]
+struct FaultTimers {
+    absent: VoterAbsences,
+    /// Counts only while the ingester lives: one that replays its log after a long absence has not been stuck for that long.
+    stuck: VoterAbsences,
+    /// Whether the present loss has needed a person at some time.
+    is_critical: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +93,7 @@ impl RedundancyWatch {
         // An operator who postpones rebuilding still has to hear of the loss.
         let delay = self.replace_after.min(IngesterConfig::REPLACE_AFTER);
         let mut alarm = self.session.alarm_check(Alarm::RedundancyLost, Duration::ZERO);
-        let mut absences = VoterAbsences::default();
+        let mut timers = FaultTimers::default();
         let mut loss = LossTracker::new(self.lease, Instant::now());
         let mut is_raised = false;
         let mut stop_alarm = self.session.alarm_check(Alarm::ShardWithoutLeader, Duration::ZERO);
@@ -110,20 +126,19 @@ impl RedundancyWatch {
                 stopped = StoppedShards::default();
             }
             self.report_stopped(&mut stop_alarm, &stopped, lost.as_ref());
-            let absent = lost.iter().flat_map(|lost| lost.absent.keys().copied());
+            let faults = lost.iter().flat_map(|lost| &lost.absent).map(|(node, (_, fault))| (*node, *fault));
             let now = Instant::now();
-            let absence = absences.update(absent, now, delay);
+            let absence = timers.update(&faults.collect(), now, delay);
             loss.note_term(self.session.membership().map(|_| self.control.group.status().term), now);
             let redundancy = loss.update(lost.is_some().then_some(absence), delay, now);
             // A former leader goes on, since the new one may have just started.
             is_raised = redundancy == RedundancyStatus::Lost && (is_raised || self.control.group.is_leader());
-            match lost {
-                Some(lost) if is_raised => {
-                    alarm.report(Some([vec![lost.to_string()], waits].concat().join("; ")))
-                }
-                None if is_raised => alarm.report(Some(UNSETTLED.to_owned())),
-                None if redundancy == RedundancyStatus::Whole => alarm.report(None),
-                _ => alarm.report_undecided(),
+            timers.is_critical &= redundancy == RedundancyStatus::Lost;
+            match redundancy {
+                RedundancyStatus::Whole => alarm.report(None),
+                _ if !is_raised => alarm.report_undecided(),
+                _ if timers.is_critical => alarm.report(Some(describe_loss(lost, waits))),
+                _ => alarm.report_warning(describe_loss(lost, waits)),
             }
         }
     }
@@ -139,6 +154,23 @@ impl RedundancyWatch {
             _ if stopped.is_empty() => alarm.report(None),
             _ => alarm.report_undecided(),
         }
+    }
+}
+
+/// Returns the cause of the alarm. `waits` say why no replica can be placed.
+fn describe_loss(lost: Option<LostRedundancy>, waits: Vec<String>) -> String {
+    lost.map_or_else(|| UNSETTLED.to_owned(), |lost| [vec![lost.to_string()], waits].concat().join("; "))
+}
+
+impl FaultTimers {
+    /// Notes the present faults, and returns the longest absence. `delay` is how long a voter may be stuck.
+    fn update(&mut self, faults: &BTreeMap<NodeId, ReplicaFault>, now: Instant, delay: Duration) -> Duration {
+        let absence = self.absent.update(faults.keys().copied(), now, delay);
+        let mut stuck = faults.iter().filter(|(_, fault)| **fault != ReplicaFault::Down).peekable();
+        let has_stuck = stuck.peek().is_some();
+        let stuck_for = self.stuck.update(stuck.map(|(node, _)| *node), now, delay);
+        self.is_critical |= absence >= CRITICAL_AFTER || (has_stuck && stuck_for >= delay);
+        absence
     }
 }
 
@@ -203,6 +235,31 @@ mod tests {
                 IngesterConfig::REPLACE_AFTER,
             );
             assert_eq!(longest.as_secs(), expected, "at second {second}");
+        }
+    }
+
+    #[test]
+    fn a_dead_ingester_is_critical_after_fifteen_minutes_and_a_stuck_one_after_five() {
+        use ReplicaFault::{Down, HungDisk, Stopped};
+        // Each fault lasts until a minute.
+        let cases = [
+            (&[(Down, 30_u64)][..], Some(15), "its node stays away"),
+            (&[(HungDisk, 30)], Some(5), "its disk hangs"),
+            (&[(Down, 7), (Stopped, 10)], None, "it returns late, and replays its log"),
+            (&[(Down, 2), (Stopped, 30)], Some(7), "it returns, and stops at an entry"),
+            (&[(Down, 13), (Stopped, 17)], Some(15), "it returns too late"),
+        ];
+        for (faults, expected, event) in cases {
+            let mut timers = FaultTimers::default();
+            let start = Instant::now();
+            let critical_minute = (0..30).find(|minute| {
+                let fault = faults.iter().find(|(_, until)| minute < until);
+                let present = fault.map(|(fault, _)| (NodeId(1), *fault)).into_iter().collect();
+                let now = start + Duration::from_secs(minute * 60);
+                timers.update(&present, now, IngesterConfig::REPLACE_AFTER);
+                timers.is_critical
+            });
+            assert_eq!(critical_minute, expected, "{event}");
         }
     }
 

@@ -60,6 +60,7 @@ impl ControlOutage {
         (self.since.elapsed().as_millis() as i64 >= Alarm::OUTAGE_ALARM_DELAY_MS).then(|| AlarmCause {
             alarm: Alarm::ControlGroupUnavailable.name().to_owned(),
             entry: String::new(),
+            is_warning: false,
             text: format!(
                 "a majority of the ingesters cannot be reached (reported by {})",
                 session.config().name

@@ -141,6 +141,7 @@ async fn an_ingester_that_stays_down_is_reported_and_its_return_still_helps() {
     })
     .await;
     let alarms = receivers.until_received("NornRedundancyLost").await;
+    assert!(alarms.iter().any(|alarm| alarm["labels"]["severity"] == "warning"), "{alarms:?}");
     let (has_passed, text) = doctor("ingester-1 is down").await;
     assert!(has_passed && !text.contains("ok    replicas"), "{text}");
 

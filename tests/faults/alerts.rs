@@ -190,7 +190,10 @@ async fn a_hung_disk_pages_and_is_rebuilt_while_nobody_waits_ten_seconds() {
     let paged_ms = until("a page that names the disk", async || {
         let mut messages = inbox.got().into_iter();
         let page = messages.find(|got| {
-            got.body["commonLabels"]["alertname"] == REDUNDANCY_LOST && got.body.to_string().contains(&cause)
+            let text = got.body.to_string();
+            got.body["commonLabels"]["alertname"] == REDUNDANCY_LOST
+                && text.contains(&cause)
+                && text.contains(r#""severity":"critical""#)
         });
         page.map(|got| got.at_ms).ok_or_else(|| format!("{:?}", inbox.got()))
     })

@@ -61,6 +61,7 @@ impl FiringAlarms {
                 causes.push(AlarmCause {
                     alarm: Alarm::ControlGroupUnavailable.name().to_owned(),
                     entry: String::new(),
+                    is_warning: false,
                     text: format!("a majority of the ingesters cannot be reached (reported by {name})"),
                 });
             }

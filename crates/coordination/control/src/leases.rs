@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use alerts::Alarm;
-use cluster::room::{Footprint, IngesterRoom, RoomReports};
+use cluster::room::{IngesterRoom, RoomReports};
 use cluster::{ClusterLevel, ClusterMember, ControlState, MemberRelease, MemberRole};
-use model::{Epoch, NodeId, ShardId};
+use model::{Epoch, NodeId};
 use parking_lot::Mutex;
 use proto::control::{AlarmCause, RoomReport, SettingDigest};
 use session::{SharedSettings, bounded_causes};
@@ -174,12 +174,8 @@ impl LeaseTable {
 
     /// Notes the room that came with an ingester's last heartbeat.
     pub(crate) fn note_room(&self, node: NodeId, report: &RoomReport) {
-        let capacity = Footprint { memory_bytes: report.memory_bytes_max, disk_bytes: report.disk_bytes_max };
-        let replicas = report.replicas.iter().map(|size| {
-            (ShardId(size.shard), Footprint { memory_bytes: size.memory_bytes, disk_bytes: size.disk_bytes })
-        });
         if let Some(heard) = self.heard.lock().get_mut(&node) {
-            heard.room = Some(IngesterRoom { capacity, replicas: replicas.collect() });
+            heard.room = Some(session::decode_room(report));
         }
     }
 
@@ -299,6 +295,7 @@ fn unchecked_without(member: &ClusterMember, state: &ControlState) -> Option<Ala
 
 #[cfg(test)]
 mod tests {
+    use cluster::room::Footprint;
     use cluster::{ClusterSettings, ControlCommand, ControlResponse, MemberRelease};
 
     use super::*;

@@ -9,6 +9,7 @@ mod watch;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cluster::room::RoomReports;
 use cluster::{
     ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole, StateError, planner,
 };
@@ -332,6 +333,7 @@ impl Control for ControlService {
         let leader = self.plane.group.leader();
         let mut groups = vec![group_status(&self.plane.group)];
         groups.extend((self.local.shards)());
+        let rooms = if leads { self.plane.leases.rooms(&state) } else { RoomReports::new() };
         Ok(Response::new(StatusResponse {
             established: self.local.has_seen_cluster || state.settings.is_some(),
             node: self.plane.config.node.0,
@@ -348,6 +350,7 @@ impl Control for ControlService {
             software: if leads { self.software(&state) } else { Vec::new() },
             health: Some((self.local.health)()),
             warnings: [self.plane.placement_waits(), self.plane.describe_disagreements(&state)].concat(),
+            rooms: rooms.iter().map(|(node, room)| (node.0, session::encode_room(room))).collect(),
         }))
     }
 

@@ -24,9 +24,18 @@ const RESOLVED_KEPT_MS: i64 = 300_000;
 /// The alarms as one ruler or notifier knows them.
 #[derive(Debug, Default)]
 pub struct ClusterAlarms {
-    /// By alarm and entry. Most alarms have only the empty one.
-    alarms: BTreeMap<(Alarm, String), AlarmState>,
+    alarms: BTreeMap<AlarmKey, AlarmState>,
     renewed_ms: TimestampMs,
+}
+
+/// What tells the alerts of alarms apart.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct AlarmKey {
+    alarm: Alarm,
+    /// Empty for most alarms.
+    entry: String,
+    /// Whether this is the warning that comes before a critical alert.
+    is_warning: bool,
 }
 
 #[derive(Debug)]
@@ -48,18 +57,21 @@ impl ClusterAlarms {
         now_ms: TimestampMs,
     ) -> Option<Vec<AlertNotice>> {
         let mut is_due = !self.alarms.is_empty() && (now_ms - self.renewed_ms).abs() >= RENEW_EACH_MS;
-        let mut keys: BTreeSet<(Alarm, String)> = self.alarms.keys().cloned().collect();
-        for cause in causes {
-            let alarm = Alarm::ALL.into_iter().find(|alarm| alarm.name() == cause.alarm);
-            keys.extend(alarm.map(|alarm| (alarm, cause.entry.clone())));
+        let firing = self.alarms.iter().filter(|(_, state)| state.ended_ms.is_none());
+        let mut keys: BTreeSet<AlarmKey> = firing.map(|(key, _)| key.clone()).collect();
+        for cause in causes.iter().filter(|cause| !cause.text.is_empty()) {
+            if let Some(alarm) = Alarm::ALL.into_iter().find(|alarm| alarm.name() == cause.alarm) {
+                keys.insert(AlarmKey { alarm, entry: cause.entry.clone(), is_warning: cause.is_warning });
+            }
         }
-        for (alarm, entry) in keys {
-            // An undecided cause has no text, and may be about any entry.
+        for key in keys {
+            // An undecided cause has no text, and may be about any entry. A cause of either severity keeps both alerts
+            // firing, since nobody should read "resolved" while the problem lasts.
             let own = causes.iter().filter(|cause| {
-                cause.alarm == alarm.name() && (cause.entry == entry || cause.text.is_empty())
+                cause.alarm == key.alarm.name() && (cause.entry == key.entry || cause.text.is_empty())
             });
             let texts = own.map(|cause| cause.text.as_str()).collect();
-            is_due |= self.advance((alarm, entry), texts, now_ms);
+            is_due |= self.advance(key, texts, now_ms);
         }
         if !is_due {
             return None;
@@ -67,7 +79,8 @@ impl ClusterAlarms {
         self.renewed_ms = now_ms;
         self.alarms
             .retain(|_, state| state.ended_ms.is_none_or(|ended_ms| now_ms - ended_ms < RESOLVED_KEPT_MS));
-        let notice = |((alarm, entry), state): (&(Alarm, String), &AlarmState)| {
+        let notice = |(key, state): (&AlarmKey, &AlarmState)| {
+            let AlarmKey { alarm, entry, is_warning } = key;
             let note = if state.is_undecided { UNCONFIRMED } else { "" };
             let valid_ms = if *alarm == Alarm::RedundancyLost { REDUNDANCY_VALID_MS } else { VALID_MS };
             let notice = alarm.notice(
@@ -76,21 +89,20 @@ impl ClusterAlarms {
                 state.starts_at_ms,
                 state.ended_ms.unwrap_or(now_ms + valid_ms),
             );
-            AlertNotice {
-                labels: notice.labels.with_defaults(&LabelSet::from_pairs([("entry", entry)])),
-                ..notice
-            }
+            let severity = if *is_warning { "warning" } else { notice.labels.get("severity") };
+            let labels = LabelSet::from_pairs([("entry", entry.as_str()), ("severity", severity)]);
+            AlertNotice { labels: labels.with_defaults(&notice.labels), ..notice }
         };
         Some(self.alarms.iter().map(notice).collect())
     }
 
     /// Returns whether the alarm begins or ends.
-    fn advance(&mut self, key: (Alarm, String), mut texts: Vec<&str>, now_ms: TimestampMs) -> bool {
+    fn advance(&mut self, key: AlarmKey, mut texts: Vec<&str>, now_ms: TimestampMs) -> bool {
         let is_undecided = texts.contains(&"");
         texts.retain(|text| !text.is_empty());
         let description = texts.join("\n");
         // Each process sees an outage for itself, so there is no other to wait for.
-        let hold_ms = if key.0 == Alarm::ControlGroupUnavailable { 0 } else { HOLD_MS };
+        let hold_ms = if key.alarm == Alarm::ControlGroupUnavailable { 0 } else { HOLD_MS };
         match self.alarms.get_mut(&key).filter(|state| state.ended_ms.is_none()) {
             None if description.is_empty() => false,
             None => {
@@ -156,12 +168,42 @@ mod tests {
     }
 
     #[test]
+    fn a_warning_pages_nobody_and_lasts_as_long_as_the_critical_alert_that_follows_it() {
+        let own = std::sync::Arc::<crate::causes::OwnCauses>::default();
+        let mut alarms = ClusterAlarms::default();
+        let mut severities = |second: i64| {
+            let now_ms = TimestampMs(second * 1000);
+            let mut causes = own.to_wire(cluster::MemberRole::Ingester, "i");
+            // The followers of the control group are undecided meanwhile.
+            causes.extend(
+                causes
+                    .first()
+                    .map(|cause| AlarmCause { alarm: cause.alarm.clone(), ..AlarmCause::default() }),
+            );
+            let notices = alarms.update(&causes, "", now_ms).expect("a renewal");
+            let firing = notices.iter().filter(|notice| notice.ends_at_ms > now_ms);
+            firing.map(|notice| notice.labels.get("severity")).collect::<Vec<_>>().join(" ")
+        };
+        let mut check = own.check(Alarm::RedundancyLost, std::time::Duration::ZERO);
+        check.report_warning("down".to_owned());
+        assert_eq!(severities(300), "warning");
+        check.report(Some("down".to_owned()));
+        assert_eq!(severities(900), "critical warning");
+        check.report_warning("down, says an ingester that has restarted".to_owned());
+        assert_eq!(severities(1500), "critical warning");
+        check.report(None);
+        assert_eq!(severities(1700), "");
+        check.report(Some("a hung disk".to_owned()));
+        assert_eq!(severities(1800), "critical");
+    }
+
+    #[test]
     fn an_alarm_fires_at_once_and_outlasts_a_change_of_leader() {
         let mut alarms = ClusterAlarms::default();
         let cause = |text: &str| AlarmCause {
             alarm: "NornRulesFailing".to_owned(),
             text: text.to_owned(),
-            entry: String::new(),
+            ..AlarmCause::default()
         };
         let mut ends = |causes: &[AlarmCause], second: i64| {
             let notices = alarms.update(causes, "http://norn", TimestampMs(second * 1000))?;

@@ -147,16 +147,27 @@ impl AlarmCheck {
 
     /// Records the present result: what is wrong, or `None`. Must be called regularly while something is wrong.
     pub fn report(&mut self, problem: Option<String>) {
-        let alarm = self.alarm.name();
-        let Some(cause) = problem else {
-            self.failing_since = None;
-            self.causes.raised.lock().undecided.remove(&self.id);
-            if self.causes.raised.lock().by_id.remove(&self.id).is_some() {
-                info!(alarm, "alarm cleared");
-                self.causes.count(self.alarm, -1);
-            }
-            return;
-        };
+        if let Some(text) = problem {
+            return self.raise(self.make_cause(text));
+        }
+        self.failing_since = None;
+        self.causes.raised.lock().undecided.remove(&self.id);
+        if self.causes.raised.lock().by_id.remove(&self.id).is_some() {
+            info!(alarm = self.alarm.name(), "alarm cleared");
+            self.causes.count(self.alarm, -1);
+        }
+    }
+
+    /// Like [`Self::report`], for a problem of a critical alarm that may still end by itself: the alert has the severity `warning`.
+    pub fn report_warning(&mut self, problem: String) {
+        self.raise(AlarmCause { is_warning: true, ..self.make_cause(problem) });
+    }
+
+    fn make_cause(&self, text: String) -> AlarmCause {
+        AlarmCause { alarm: self.alarm.name().to_owned(), text, entry: self.entry.clone(), is_warning: false }
+    }
+
+    fn raise(&mut self, cause: AlarmCause) {
         let mut raised = self.causes.raised.lock();
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() < self.delay {
             // A former leader, or this process before its restart, may have raised the alarm for the same problem.
@@ -165,9 +176,11 @@ impl AlarmCheck {
         }
         // It would keep the alerts of other entries from ending.
         raised.undecided.remove(&self.id);
-        let reported = AlarmCause { alarm: alarm.to_owned(), text: cause.clone(), entry: self.entry.clone() };
-        if raised.by_id.insert(self.id, reported).is_none() {
-            warn!(alarm, cause, "alarm raised");
+        let earlier = raised.by_id.insert(self.id, cause.clone());
+        if earlier.as_ref().is_none_or(|earlier| earlier.is_warning && !cause.is_warning) {
+            warn!(alarm = self.alarm.name(), cause = cause.text, "alarm raised");
+        }
+        if earlier.is_none() {
             self.causes.count(self.alarm, 1);
         }
     }
