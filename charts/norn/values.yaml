@@ -75,7 +75,7 @@ doctor:
   # -- Checks that do not fail the release. An autoscaler may yet add nodes in other zones, and a far outage should not block an upgrade
   warnOnly: [zones, clusters]
   skip: []
-  # -- Restart ingesters although one is down and no other can be spared. Set it only for an upgrade that is the cure
+  # -- Restart ingesters although one is down and no other can be spared, or remove some whose replicas do not fit. Set it only for an upgrade that is the cure
   allowDegraded: false
 # The pods of hooks, tests and recovery. They run on the nodes that ingesters may use.
 jobs:
@@ -211,7 +211,7 @@ memoryRequests:
 #   autoscaling.behavior            [default: after ten quiet minutes, one pod goes every five]
 # A path in web.external-url or web.route-prefix of the querier, or of standalone, moves its routes, probes and data source.
 ingester:
-  # -- At least 3. Raise and lower it as you like: replicas move before a pod goes
+  # -- At least 3, and in three zones a multiple of 3. Replicas move before a pod goes; the preflight refuses a number that they do not fit on
   replicas: 3
   # -- The least number of shards. They split by themselves, and never merge
   shards: 3

@@ -223,6 +223,24 @@ async fn beside_a_dead_ingester_the_preflight_refuses_only_what_may_stop_another
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_preflight_learns_from_the_control_leader_whether_a_removal_fits() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let _cluster = start(dir).await;
+    let api = KubeApi::start().await.expect("a port");
+    write_kubeconfig(dir, &api);
+    let planned = json!({"namespace": "n", "name": "ingester", "templateHash": "same", "replicas": 2});
+    until("the preflight to pass", async || {
+        let mut command = norn_command();
+        command.args(DOCTOR).arg("--kubernetes.kubeconfig=kube").current_dir(dir);
+        let output = command.env("NORN_PLANNED_INGESTERS", planned.to_string()).output().expect("it runs");
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        if text.contains("ok    replicas: the replicas of ingester-2 fit") { Ok(()) } else { Err(text) }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn another_cluster_that_calls_the_internal_port_is_told_the_right_one() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();

@@ -37,7 +37,7 @@ Azure and Google Cloud. One that was created public may stay so: delete its Serv
 {{- end }}
 {{- if ($values.doctor).allowDegraded }}
 
-WARNING: doctor.allowDegraded lets upgrades restart an ingester while another is down, which is an outage. Set it to false in the next upgrade.
+WARNING: doctor.allowDegraded lets upgrades restart an ingester while another is down, or remove ingesters whose replicas do not fit. Both are outages. Set it to false in the next upgrade.
 {{- end }}
 {{- include "norn.memoryWarnings" . }}
 {{- range concat (include "norn.sets" . | fromJsonArray) ($values.minio.enabled | ternary (list "minio") list) }}

@@ -6,11 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use cluster::room::RoomReports;
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRole};
 use discovery::Config;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use model::NodeId;
 use proto::connect::{CallCredentials, Connector};
+use proto::control::StatusRequest;
+use proto::control::control_client::ControlClient as GeneratedControlClient;
 use server::fatal::FatalError;
 use server::first_contact::FirstContact;
 use server::{access, settings};
@@ -109,6 +113,18 @@ impl ClusterContact {
         let calls = self.addresses.iter().map(|address| tokio::time::timeout(timeout, self.ask(address)));
         let responses = futures::future::join_all(calls).await;
         responses.into_iter().flatten().flatten().map(|copy| copy.state).max_by_key(|state| state.version)
+    }
+
+    /// Returns the room of the ingesters, as the control leader knows it. Empty if no leader answers, or one before 0.9.0.
+    pub(crate) async fn fetch_rooms(&self, state: &ControlState, timeout: Duration) -> RoomReports {
+        let calls = state.control.known_voters().iter().map(|voter| async move {
+            let channel = self.connector.channel(state.grpc_address(*voter)?).ok()?;
+            let mut client = GeneratedControlClient::new(channel);
+            let response = tokio::time::timeout(timeout, client.status(StatusRequest {})).await;
+            Some(response.ok()?.ok()?.into_inner().rooms)
+        });
+        let reports = futures::future::join_all(calls).await.into_iter().flatten().flatten();
+        reports.map(|(node, report)| (NodeId(node), session::decode_room(&report))).collect()
     }
 
     async fn ask_all(&self) -> Result<StateCopy, ContactError> {

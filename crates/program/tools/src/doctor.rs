@@ -7,6 +7,7 @@ mod kubernetes;
 mod preflight;
 mod receivers;
 mod replicas;
+mod scaling;
 mod services;
 
 use std::fmt::Display;
@@ -108,7 +109,8 @@ async fn examine(
             Box::pin(kubernetes::storage_classes(flags)).await.unwrap_or_else(kubernetes::unknown)
         }
         DoctorCheck::Zones => {
-            let mut findings = Box::pin(kubernetes::zones(flags)).await.unwrap_or_else(kubernetes::unknown);
+            let zones = kubernetes::zones(flags, planned.count_ingesters(), &config.norn);
+            let mut findings = Box::pin(zones).await.unwrap_or_else(kubernetes::unknown);
             // Sizes only warn, so a failure to read them must not stop a release either.
             findings.extend(Box::pin(planned.check_sizes(flags)).await.unwrap_or_else(|error| {
                 vec![Finding::Warning(format!("the sizes of nodes are not checked: {error}"))]

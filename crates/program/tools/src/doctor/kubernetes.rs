@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
-use config::ValueSources;
+use cluster::settings::REPLICAS;
 use config::discovery::KubernetesServer;
+use config::{NornConfig, ValueSources};
 use discovery::kubernetes::{ClusterInventory, InventoryError};
 
-use super::Finding;
+use super::{Finding, scaling};
 use crate::cli::DoctorFlags;
 
 const EBS_DRIVER: &str = "ebs.csi.aws.com";
@@ -79,13 +80,20 @@ pub(super) async fn storage_classes(flags: &DoctorFlags) -> Result<Vec<Finding>,
     Ok(findings)
 }
 
-pub(super) async fn zones(flags: &DoctorFlags) -> Result<Vec<Finding>, InventoryError> {
+/// `ingesters` is the number that is about to be installed, if that is known.
+pub(super) async fn zones(
+    flags: &DoctorFlags,
+    ingesters: Option<usize>,
+    norn: &NornConfig,
+) -> Result<Vec<Finding>, InventoryError> {
     let Some(wanted) = flags.zones else { return Ok(Vec::new()) };
     let zones = connect(flags).await?.zones(flags.node_selector.as_deref().unwrap_or_default()).await?;
     let found = format!("schedulable nodes are in the zones {:?}", Vec::from_iter(&zones));
     // Nodes without a zone are in one place.
     if zones.len().max(1) >= wanted {
-        return Ok(vec![Finding::Passed(found)]);
+        let replicas = norn.cluster.replicas.unwrap_or(REPLICAS);
+        let uneven = ingesters.and_then(|count| scaling::check_planned_count(count, zones.len(), replicas));
+        return Ok([Finding::Passed(found)].into_iter().chain(uneven).collect());
     }
     let remedy = "add nodes with the label topology.kubernetes.io/zone in further zones, or require fewer";
     Ok(vec![Finding::failure(format!("{found}, and {wanted} zones are required"), remedy)])

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use server::fatal::FatalError;
 
+use super::scaling::PlannedSet;
 use super::{Finding, kubernetes, replicas};
 use crate::cli::DoctorFlags;
 
@@ -46,13 +47,21 @@ impl PlannedRelease {
         })
     }
 
+    /// Returns how many ingesters the release has, if it says so.
+    pub(super) fn count_ingesters(&self) -> Option<usize> {
+        self.ingesters.as_ref().map(|planned| planned.replicas as usize)
+    }
+
     /// Runs the check `replicas`. If the release may stop an ingester, its failures stand although the chart's flags make them warnings.
     pub(super) async fn check_replicas(
         &self,
         flags: &DoctorFlags,
         norn: &config::NornConfig,
     ) -> Vec<Finding> {
-        let Some(planned) = &self.ingesters else { return Box::pin(replicas::check(flags, norn)).await };
+        let Some(planned) = &self.ingesters else {
+            return Box::pin(replicas::check(flags, norn, None)).await;
+        };
+        let set = Some(PlannedSet { name: &planned.name, replicas: planned.replicas });
         let mut findings = Vec::new();
         // The check of replicas needs its share of the time.
         let installed =
@@ -60,7 +69,7 @@ impl PlannedRelease {
         match installed.unwrap_or_else(|_| Err(InventoryError::Unavailable("no answer in time".to_owned()))) {
             Ok(Some(installed)) if planned.keeps_pods_of(&installed) => {
                 findings.push(Finding::Passed("this upgrade restarts no ingester".to_owned()));
-                findings.extend(Box::pin(replicas::check(flags, norn)).await);
+                findings.extend(Box::pin(replicas::check(flags, norn, set)).await);
                 return findings;
             }
             Ok(_) => {}
@@ -70,12 +79,12 @@ impl PlannedRelease {
             )),
         }
         let strict = DoctorFlags { is_before_restart: true, ..flags.clone() };
-        findings.extend(Box::pin(replicas::check(&strict, norn)).await.into_iter().map(
-            |finding| match finding {
+        findings.extend(Box::pin(replicas::check(&strict, norn, set)).await.into_iter().map(|finding| {
+            match finding {
                 Finding::Failure(text) => Finding::Refusal(text),
                 other => other,
-            },
-        ));
+            }
+        }));
         findings
     }
 

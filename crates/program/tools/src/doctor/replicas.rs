@@ -13,6 +13,7 @@ use server::access;
 use tokio::time::Instant;
 
 use super::Finding;
+use super::scaling::{self, PlannedSet};
 use crate::admin::tables::{is_working, leader};
 use crate::cli::DoctorFlags;
 use crate::contact::ClusterContact;
@@ -25,12 +26,16 @@ const ROUND: Duration = Duration::from_millis(500);
 /// How the findings about a running cluster begin.
 const RUNNING: &str = "by the state of the running cluster";
 
-/// Finds nothing if the file names no ingesters, like that of `norn standalone`.
-pub(super) async fn check(flags: &DoctorFlags, norn: &NornConfig) -> Vec<Finding> {
+/// Finds nothing if the file names no ingesters, like that of `norn standalone`. Only the chart's preflight has a `planned` set.
+pub(super) async fn check(
+    flags: &DoctorFlags,
+    norn: &NornConfig,
+    planned: Option<PlannedSet<'_>>,
+) -> Vec<Finding> {
     if norn.cluster.ingesters.is_empty() {
         return Vec::new();
     }
-    if let Some(findings) = check_running(flags, norn).await {
+    if let Some(findings) = check_running(flags, norn, planned).await {
         return findings;
     }
     // A cluster that is down cannot be told from one that is not installed yet, so neither is called ok.
@@ -46,7 +51,11 @@ pub(super) async fn check(flags: &DoctorFlags, norn: &NornConfig) -> Vec<Finding
 }
 
 /// Returns `None` if no ingester answers.
-async fn check_running(flags: &DoctorFlags, norn: &NornConfig) -> Option<Vec<Finding>> {
+async fn check_running(
+    flags: &DoctorFlags,
+    norn: &NornConfig,
+    planned: Option<PlannedSet<'_>>,
+) -> Option<Vec<Finding>> {
     // The check of credentials reports a key that cannot be read.
     let credentials = access::command_credentials(None, norn).ok()?;
     let addresses = norn.cluster.ingesters.iter().map(|ingester| ingester.address.clone()).collect();
@@ -54,7 +63,16 @@ async fn check_running(flags: &DoctorFlags, norn: &NornConfig) -> Option<Vec<Fin
     let deadline = Instant::now() + ELECTION_WAIT;
     loop {
         let state = contact.newest_state(RESPONSE_TIMEOUT).await?;
-        let findings = judge(flags, &state, &querier::cluster_status(&state, &contact.connector).await);
+        let mut findings = judge(flags, &state, &querier::cluster_status(&state, &contact.connector).await);
+        let leaving = planned.map(|set| set.list_leaving(&state)).unwrap_or_default();
+        if !leaving.is_empty() {
+            let rooms = contact.fetch_rooms(&state, RESPONSE_TIMEOUT).await;
+            findings.push(scaling::check_removal(&state, &rooms, &leaving));
+        }
+        // The preflight judges the coming number of ingesters instead, in the check `zones`.
+        if planned.is_none() {
+            findings.extend(scaling::check_spread(&state));
+        }
         if Instant::now() >= deadline
             || !findings.iter().any(|finding| matches!(finding, Finding::Failure(_)))
         {
