@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use cluster::ClusterLevel;
 use model::NodeId;
 use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
 
 use crate::IngesterError;
 
@@ -91,6 +92,7 @@ pub struct DataDir {
     path: PathBuf,
     identity: StoredIdentity,
     disk_id: [u8; 16],
+    cluster_seen: CancellationToken,
     _lock: File,
 }
 
@@ -124,7 +126,10 @@ impl DataDir {
         };
         let disk_id =
             unhex(&identity.disk_id).ok_or_else(|| fail("identity.json has no valid disk_id", None))?;
-        Ok(Self { path: path.to_owned(), identity, disk_id, _lock: lock })
+        let cluster_seen = CancellationToken::new();
+        let data = Self { path: path.to_owned(), identity, disk_id, cluster_seen, _lock: lock };
+        data.announce_cluster();
+        Ok(data)
     }
 
     /// Returns the directory.
@@ -205,6 +210,17 @@ impl DataDir {
     /// Returns whether a cluster was ever seen from this disk: it must not be bootstrapped a second time.
     pub(crate) fn has_seen_cluster(&self) -> bool {
         self.identity.disk_identity.as_ref().is_some_and(|disk_identity| disk_identity.bootstrapped)
+    }
+
+    /// Returns a token that is cancelled once a cluster was seen from this disk, also if the disk is emptied afterwards.
+    pub(crate) fn cluster_seen(&self) -> CancellationToken {
+        self.cluster_seen.child_token()
+    }
+
+    fn announce_cluster(&self) {
+        if self.has_seen_cluster() {
+            self.cluster_seen.cancel();
+        }
     }
 
     /// Assigns a fresh disk to a node, which helps to bootstrap the cluster or joins an existing one.
@@ -288,6 +304,7 @@ impl DataDir {
         write_identity(&self.path, &identity)
             .map_err(|error| self.error("identity.json cannot be written", error))?;
         self.identity = identity;
+        self.announce_cluster();
         Ok(())
     }
 

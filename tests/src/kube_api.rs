@@ -98,13 +98,7 @@ impl KubeApi {
 
     /// Deletes an object that is there.
     pub fn delete(&self, collection: &str, namespace: &str, name: &str) {
-        let state = &mut *self.state.lock();
-        state.version += 1;
-        let key = (collection.to_owned(), namespace.to_owned(), name.to_owned());
-        if let Some(mut object) = state.objects.remove(&key) {
-            object["metadata"]["resourceVersion"] = json!(state.version.to_string());
-            state.tell(collection, namespace, "DELETED", object);
-        }
+        self.state.lock().remove(&(collection.to_owned(), namespace.to_owned(), name.to_owned()));
     }
 
     /// Tells all watches the present version.
@@ -161,6 +155,14 @@ impl KubeApi {
 }
 
 impl ApiState {
+    fn remove(&mut self, key: &(String, String, String)) -> Option<Value> {
+        self.version += 1;
+        let mut object = self.objects.remove(key)?;
+        object["metadata"]["resourceVersion"] = json!(self.version.to_string());
+        self.tell(&key.0, &key.1, "DELETED", object.clone());
+        Some(object)
+    }
+
     fn tell(&mut self, collection: &str, namespace: &str, event: &'static str, object: Value) {
         self.watches.retain(|watch| !watch.lines.is_closed());
         let meant = self.watches.iter().filter(|watch| watch.covers(collection, namespace));
@@ -268,6 +270,13 @@ async fn respond(
             }
         }
         [collection] => text(StatusCode::OK, &state.list(collection, namespace, number("continue") as usize)),
+        [collection, name] if parts.method == Method::DELETE => {
+            let key = ((*collection).to_owned(), namespace.to_owned(), (*name).to_owned());
+            match state.remove(&key) {
+                Some(object) => text(StatusCode::OK, &object),
+                None => refusal(StatusCode::NOT_FOUND, &format!("{collection} {name:?} not found")),
+            }
+        }
         [collection, name] => {
             let key = ((*collection).to_owned(), namespace.to_owned(), (*name).to_owned());
             match state.objects.get(&key) {

@@ -58,7 +58,7 @@ subjects:
 {{- end }}
 {{- if include "norn.isCluster" . }}
 ---
-# An ingester asks whether its pod comes back, and says which pods nobody reaches.
+# An ingester asks whether its pod comes back, and says which pods nobody reaches. Until it is in a cluster, it replaces its outdated pod.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -67,6 +67,14 @@ rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "norn.setName" (dict "root" . "component" "ingester") }}], verbs: [get]}
   - {apiGroups: [""], resources: [pods], verbs: [get]}
   - {apiGroups: [""], resources: [pods/status], verbs: [patch]}
+  {{- $set := include "norn.setName" (dict "root" . "component" "ingester") }}
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [delete]
+    resourceNames:
+      {{- range until (.Values.ingester.replicas | default 1 | int) }}
+      - {{ $set }}-{{ . }}
+      {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -48,6 +48,11 @@ enum StopObstacle {
 impl IngesterRole {
     /// Prepares the others for the stop of this node, as far as the time allows.
     pub async fn hand_over(&self) {
+        // Before the bootstrap nothing depends on this node, and nobody could grant the stop.
+        let has_seen_cluster = self.data.lock().has_seen_cluster();
+        if !has_seen_cluster && self.control.feed.state().settings.is_none() {
+            return;
+        }
         let after_stop = match &self.config.own_set {
             None => None,
             Some(set) => match set.after_stop().await {

@@ -1,5 +1,5 @@
-//! The StatefulSet that this process's pod belongs to: whether the pod comes back after it stopped, and which of its neighbours
-//! are unreachable.
+//! The StatefulSet that this process's pod belongs to: whether the pod comes back after it stopped, whether it is outdated, and
+//! which of its neighbours are unreachable.
 //!
 //! A node that loses power keeps its pods ready until Kubernetes notices, 50 seconds later with the usual settings, and
 //! Services send clients there for as long. [`OwnSet::mark_unreachable`] does at once what the node controller does then. The
@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use config::discovery::KubernetesServer;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{GetParams, Patch, PatchParams};
+use kube::api::{DeleteParams, GetParams, Patch, PatchParams, Preconditions};
 use kube::core::Request;
 use kube::{Client, Error};
 use serde::de::IgnoredAny;
@@ -23,6 +23,8 @@ use crate::lenient::lenient;
 
 /// What `kubectl describe pod` shows beside the condition that is not met.
 const REASON: &str = "NornCannotReachPod";
+/// The label by which a pod names the version of the template that it was made from.
+const REVISION_LABEL: &str = "controller-revision-hash";
 
 /// What happens to a pod that stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,10 +46,13 @@ pub struct OwnSet {
 }
 
 lenient! {
-    StatefulSet { metadata: SetMetadata, spec: SetSpec, }
-    SetMetadata { deletion_timestamp: Option<String>, }
-    SetSpec { replicas: Option<u32>, ordinals: Ordinals, }
+    StatefulSet { metadata: SetMetadata, spec: SetSpec, status: SetStatus, }
+    SetMetadata { deletion_timestamp: Option<String>, generation: u64, }
+    SetSpec { replicas: Option<u32>, ordinals: Ordinals, update_strategy: UpdateStrategy, }
     Ordinals { start: u32, }
+    UpdateStrategy { rolling_update: Option<RollingUpdate>, }
+    RollingUpdate { partition: u32, }
+    SetStatus { observed_generation: u64, update_revision: String, }
 }
 
 impl OwnSet {
@@ -73,6 +78,25 @@ impl OwnSet {
             Err(Error::Api(status)) if status.code == NOT_FOUND => Ok(AfterStop::AllStop),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Deletes this process's pod if the set's rolling update is to replace it, without waiting for its turn. Returns whether it did.
+    ///
+    /// # Errors
+    /// When the API server refuses, or does not answer.
+    pub async fn delete_pod_if_outdated(&self) -> Result<bool, DiscoveryError> {
+        let pods = format!("/api/v1/namespaces/{}/pods", self.namespace);
+        let sets = format!("/apis/apps/v1/namespaces/{}/statefulsets", self.namespace);
+        let pod: Pod = get(&self.client, &pods, &self.pod).await?;
+        if !is_outdated(&pod, &get(&self.client, &sets, &self.name).await?) {
+            return Ok(false);
+        }
+        // A request that arrives late must not delete the successor, which has the same name.
+        let preconditions = Some(Preconditions { uid: Some(pod.metadata.uid), resource_version: None });
+        let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
+        let request = Request::new(pods).delete(&self.pod, &parameters)?;
+        in_time(self.client.request::<IgnoredAny>(request)).await?;
+        Ok(true)
     }
 
     /// Returns the availability zone of this process's pod: see [`ZoneLookup::zone_of_pod`].
@@ -116,6 +140,19 @@ impl OwnSet {
 /// Returns the number at the end of a pod's name.
 fn ordinal(pod: &str) -> Option<u32> {
     pod.rsplit_once('-')?.1.parse().ok()
+}
+
+/// Returns whether the successor of a pod is known to get another template.
+fn is_outdated(pod: &Pod, set: &StatefulSet) -> bool {
+    // With `OnDelete` or a partition, an operator decides when pods are replaced.
+    let is_rolling =
+        set.spec.update_strategy.rolling_update.as_ref().is_some_and(|update| update.partition == 0);
+    // The controller creates pods before it writes the status, so an old status would make a new pod look outdated.
+    let is_status_current = set.status.observed_generation == set.metadata.generation;
+    let revision = pod.metadata.labels.get(REVISION_LABEL);
+    is_rolling
+        && is_status_current
+        && revision.is_some_and(|revision| *revision != set.status.update_revision)
 }
 
 fn after_stop(set: &StatefulSet, ordinal: Option<u32>) -> AfterStop {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::ingester::{DataDir, IngesterConfig, IngesterRole, LogConfig, PushConfig};
+use ::ingester::{DataDir, IngesterConfig, IngesterRole, LogConfig, OutdatedPodWatch, PushConfig};
 use cluster::{ClusterSettings, MemberRole, SeriesLimits};
 use config::ValueSources;
 use config::discovery::KubernetesServer;
@@ -31,6 +31,11 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     treat_keyless(builder, &data)?;
     let early = builder.serve_early(::ingester::early_routes(&data));
     let own_set = own_set(settings).await?;
+    if let Some(set) = &own_set {
+        // It starts before the admission, in which further ingesters wait for the bootstrap.
+        let watch = OutdatedPodWatch::new(Arc::clone(set), &data);
+        builder.context.spawn("outdated pod watch", watch.run(builder.context.shutdown()));
+    }
     let mut own = builder.session_config(MemberRole::Ingester);
     if let Some(set) = own_set.as_ref().filter(|_| own.zone.is_empty()) {
         own.zone = set.zone().await.unwrap_or_else(|error| {
