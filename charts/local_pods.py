@@ -109,7 +109,7 @@ class LocalPods:
 
     def fault(self, pod: str, container: Tree) -> str:
         """Returns which probe of a container fails; empty if none does."""
-        for kind in ("livenessProbe", "readinessProbe"):
+        for kind in sorted({"livenessProbe", "readinessProbe"} & container.keys()):
             probe = container[kind]["httpGet"]
             status, text = get(self.url(pod, container, probe["port"]) + probe["path"])
             if status != 200:

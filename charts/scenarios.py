@@ -139,6 +139,16 @@ def install(site: Site) -> None:
     assert kubectl("-n", "monitoring", "get", "configmap/norn-prometheus", "-o", "yaml") == before, "the fault reached the pods"
 
 
+def correct(site: Site) -> None:
+    site.namespace("monitoring")
+    command = commands("kubernetes.md", "Install").split("\nkubectl")[0]
+    site.run(f"! {command} --set objectStore.bucket=missing-{uuid.uuid4()}")
+    ask = commands("kubernetes/operate.md", "A pod does not get ready")
+    site.run(f"until ({ask}) 2>&1 | grep NoSuchBucket; do sleep 2; done")
+    site.run(command.replace("helm install", "helm upgrade --install"))
+    kubectl("-n", "monitoring", "rollout", "status", "statefulset/norn-ingester", f"--timeout={WAIT_SECONDS_MAX}s")
+
+
 def operate(site: Site) -> None:
     page = "kubernetes/operate.md"
     site.namespace("monitoring")
@@ -200,7 +210,9 @@ def upgrade(site: Site) -> None:
         site.run(commands("kubernetes/operate.md", "Grow, shrink, upgrade"))
 
 
-SCENARIOS: dict[str, Callable[[Site], None]] = {one.__name__: one for one in (eks, install, operate, single, fleet, upgrade)}
+SCENARIOS: dict[str, Callable[[Site], None]] = {
+    one.__name__: one for one in (eks, install, correct, operate, single, fleet, upgrade)
+}
 
 
 def main() -> None:

@@ -14,7 +14,7 @@ from rendering import BUCKET, CHART, SPOKE, merged, objects, preset, render
 
 TREE = CHART.parent.parent
 # Tests of single features, in files beside this one.
-SUITES = ["test_hooks", "test_modes", "test_platform", "test_start", "test_tenants", "test_upgrade"]
+SUITES = ["test_hooks", "test_modes", "test_platform", "test_readiness", "test_start", "test_tenants", "test_upgrade"]
 VERSIONS = ["1.33", "1.35", "1.37"]
 PORT_NAME_LENGTH_MAX = 15
 # Kinds that are not Kubernetes's own: their schemas are not at hand.
@@ -94,7 +94,9 @@ def pod_faults(template):
             yield f"{name}: may do more than it needs"
         if "memory" not in container["resources"]["requests"] or "cpu" in container["resources"].get("limits", {}):
             yield f"{name}: needs a request of memory, and no limit of processor time"
-        if spec.get("restartPolicy") != "Never" and not {"livenessProbe", "readinessProbe"} <= container.keys():
+        is_shared_scraper = name == "scraper" and spec["containers"][0]["name"] == "ingester"
+        probes = {"livenessProbe", "startupProbe" if is_shared_scraper else "readinessProbe"}
+        if spec.get("restartPolicy") != "Never" and not probes <= container.keys():
             yield f"{name}: has no probes"
         paths = [mount["mountPath"] for mount in container["volumeMounts"]]
         if any(arg.startswith("--grpc.listen-address=:") or arg in ("compactor", "alertmanager") for arg in container["args"]) and "/etc/norn/cluster-key" not in paths:

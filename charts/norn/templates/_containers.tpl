@@ -101,6 +101,17 @@ resources:
   {{- toYaml $resources | nindent 2 }}
 {{- end }}
 
+{{/* The command that says what a container waits for, as a YAML list. Takes root, port and prefix. */}}
+{{- define "norn.readyCommand" -}}
+- /norn
+- check
+- ready
+- --url={{ include "norn.scheme" .root }}://127.0.0.1:{{ .port }}{{ .prefix }}
+{{- if .root.Values.web.configSecret }}
+- --http.config.file=/etc/norn/config/http-client.yml
+{{- end }}
+{{- end }}
+
 {{/* A container. Takes root, component, role, preStopSeconds and keepsPlacement. */}}
 {{- define "norn.container" -}}
 {{- $values := .root.Values -}}
@@ -163,17 +174,11 @@ ports:
   {{- if and (has .role (list "querier" "standalone")) (not $isAdmin) $values.otherClusters.served }}
   - {name: grpc-clusters, containerPort: 9096}
   {{- end }}
-# Until it is ready once, the pod's events say what it waits for. It may wait for as long as it takes.
+# A rollout stops here until the container has been ready once. It may wait for as long as it takes.
 startupProbe:
   exec:
     command:
-      - /norn
-      - check
-      - ready
-      - --url={{ include "norn.scheme" .root }}://127.0.0.1:{{ $port }}{{ $prefix }}
-      {{- if $values.web.configSecret }}
-      - --http.config.file=/etc/norn/config/http-client.yml
-      {{- end }}
+      {{- include "norn.readyCommand" (dict "root" .root "port" $port "prefix" $prefix) | nindent 6 }}
   periodSeconds: 3
   timeoutSeconds: 5
   failureThreshold: 1000000
@@ -182,11 +187,14 @@ livenessProbe:
   periodSeconds: 10
   timeoutSeconds: 5
   failureThreshold: 6
+{{- /* A scraper is not ready without a majority. In a shared pod, that would take the last querier out of its Service. */}}
+{{- if not (and (eq .role "scraper") (ne .component "scraper")) }}
 readinessProbe:
   httpGet: {path: {{ print $prefix "/-/ready" | quote }}, port: {{ $portName }}, scheme: {{ include "norn.scheme" .root | upper }}}
   periodSeconds: 5
   timeoutSeconds: 3
   failureThreshold: 3
+{{- end }}
 # Services need a moment to forget a pod that stops.
 lifecycle: {preStop: {sleep: {seconds: {{ .preStopSeconds }}}}}
 {{- $resources := deepCopy ($role.resources | default dict) }}
