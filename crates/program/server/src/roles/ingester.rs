@@ -31,11 +31,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     treat_keyless(builder, &data)?;
     let early = builder.serve_early(::ingester::early_routes(&data));
     let own_set = own_set(settings).await?;
-    if let Some(set) = &own_set {
-        // It starts before the admission, in which further ingesters wait for the bootstrap.
-        let watch = OutdatedPodWatch::new(Arc::clone(set), &data);
-        builder.context.spawn("outdated pod watch", watch.run(builder.context.shutdown()));
-    }
+    watch_outdated_pod(builder, own_set.as_ref(), &data);
     let mut own = builder.session_config(MemberRole::Ingester);
     if let Some(set) = own_set.as_ref().filter(|_| own.zone.is_empty()) {
         own.zone = set.zone().await.unwrap_or_else(|error| {
@@ -200,6 +196,14 @@ async fn serve_otlp(builder: &RoleBuilder<'_>, routes: Routes) -> Result<(), Fat
     let shutdown = context.shutdown().cancelled_owned();
     context.spawn("opentelemetry server", proto::connect::serve_public(listener, routes, None, shutdown));
     Ok(())
+}
+
+/// Call it before the admission, in which further ingesters wait for the bootstrap.
+fn watch_outdated_pod(builder: &RoleBuilder<'_>, own_set: Option<&Arc<OwnSet>>, data: &DataDir) {
+    if let Some(set) = own_set {
+        let watch = OutdatedPodWatch::new(Arc::clone(set), data);
+        builder.context.spawn("outdated pod watch", watch.run(builder.context.shutdown()));
+    }
 }
 
 /// Returns the StatefulSet that the settings name.
