@@ -5,6 +5,7 @@ usage: test.py [NORN]     with the program, it checks the configuration files, a
 
 Needs the packages in requirements.txt beside this file, and PYTHONPATH=bench.
 """
+
 import copy, os, pathlib, re, subprocess, sys, tempfile, unittest
 from collections.abc import Iterator
 
@@ -14,13 +15,24 @@ from rendering import BUCKET, CHART, SPOKE, merged, objects, preset, render
 
 TREE = CHART.parent.parent
 # Tests of single features, in files beside this one.
-SUITES = ["test_hooks", "test_modes", "test_platform", "test_start", "test_tenants", "test_upgrade", "test_values"]
+SUITES = [
+    "test_hooks",
+    "test_modes",
+    "test_platform",
+    "test_readiness",
+    "test_start",
+    "test_tenants",
+    "test_upgrade",
+    "test_values",
+]
 VERSIONS = ["1.33", "1.35", "1.37"]
 PORT_NAME_LENGTH_MAX = 15
 # Kinds that are not Kubernetes's own: their schemas are not at hand.
 FOREIGN = {"ServiceMonitor", "PrometheusRule", "HTTPRoute", "Issuer", "Certificate"}
-SECRET_KEYS = re.compile(r"(?m)^[ -]*(password|credentials|bearer_token|client_secret|client_certificate_key|secret_key|access_key|token"
-                         r"|session_token|auth_token|application_credential_secret|secrets):\s*\S|PRIVATE KEY|://[^/?#:\s]*:[^/?#\s]+@")
+SECRET_KEYS = re.compile(
+    r"(?m)^[ -]*(password|credentials|bearer_token|client_secret|client_certificate_key|secret_key|access_key|token"
+    r"|session_token|auth_token|application_credential_secret|secrets):\s*\S|PRIVATE KEY|://[^/?#:\s]*:[^/?#\s]+@"
+)
 # Secrets among the settings of any HTTP client, and of discoveries, with what the refusal must say.
 CLIENT_SECRETS = [
     ({"basic_auth": {"password": "MARKER"}}, "password_file"),
@@ -74,7 +86,10 @@ REFUSED = [
     ({"objectStore": {"bucket": "b", "storageAccount": "a"}}, "needs objectStore.type AZURE"),
     ({"objectStore": {"bucket": "b", "type": "SWIFT"}}, "type"),
     *(({**BUCKET, "web": {"configSecret": "a", "client": client}}, message) for client, message in CLIENT_SECRETS),
-    *(({**BUCKET, "prometheusConfig": {"scrape_configs": [job]}}, message) for job, message in CLIENT_SECRETS + DISCOVERY_SECRETS),
+    *(
+        ({**BUCKET, "prometheusConfig": {"scrape_configs": [job]}}, message)
+        for job, message in CLIENT_SECRETS + DISCOVERY_SECRETS
+    ),
 ]
 
 
@@ -94,16 +109,24 @@ def pod_faults(template):
             yield f"{name}: may do more than it needs"
         if "memory" not in container["resources"]["requests"] or "cpu" in container["resources"].get("limits", {}):
             yield f"{name}: needs a request of memory, and no limit of processor time"
-        if spec.get("restartPolicy") != "Never" and not {"livenessProbe", "readinessProbe"} <= container.keys():
+        is_shared_scraper = name == "scraper" and spec["containers"][0]["name"] == "ingester"
+        probes = {"livenessProbe", "startupProbe" if is_shared_scraper else "readinessProbe"}
+        if spec.get("restartPolicy") != "Never" and not probes <= container.keys():
             yield f"{name}: has no probes"
         paths = [mount["mountPath"] for mount in container["volumeMounts"]]
-        if any(arg.startswith("--grpc.listen-address=:") or arg in ("compactor", "alertmanager") for arg in container["args"]) and "/etc/norn/cluster-key" not in paths:
+        if (
+            any(arg.startswith("--grpc.listen-address=:") or arg in ("compactor", "alertmanager") for arg in container["args"])
+            and "/etc/norn/cluster-key" not in paths
+        ):
             yield f"{name}: does not have the cluster key"
         # A directory cannot be made within a volume that is mounted read-only.
         if any(a != b and b.startswith(a + "/") for a in paths for b in paths):
             yield f"{name}: mounts {paths}, one within another"
-        yield from (f"{name}: mounts {mount['name']}, which is no volume" for mount in container["volumeMounts"]
-                    if mount["name"] not in volumes)
+        yield from (
+            f"{name}: mounts {mount['name']}, which is no volume"
+            for mount in container["volumeMounts"]
+            if mount["name"] not in volumes
+        )
 
 
 def faults(files):
@@ -139,13 +162,21 @@ def faults(files):
         selector = one["spec"]["selector"]["matchLabels"]
         if sum(covers(selector, other["metadata"]["labels"]) for other in templates) != 1:
             yield f"{place}: its selector does not mean its pods alone"
-        budgets = [budget for budget in everything if budget["kind"] == "PodDisruptionBudget"
-                   and budget["spec"]["selector"]["matchLabels"] == selector]
+        budgets = [
+            budget
+            for budget in everything
+            if budget["kind"] == "PodDisruptionBudget" and budget["spec"]["selector"]["matchLabels"] == selector
+        ]
         if len(budgets) != 1 and "minio" not in one["metadata"]["name"]:
             yield f"{place}: has {len(budgets)} disruption budgets"
     for service in (one for one in everything if one["kind"] == "Service"):
         meant = [template for template in templates if covers(service["spec"]["selector"], template["metadata"]["labels"])]
-        ports = {port["name"] for template in meant for container in template["spec"]["containers"] for port in container.get("ports", [])}
+        ports = {
+            port["name"]
+            for template in meant
+            for container in template["spec"]["containers"]
+            for port in container.get("ports", [])
+        }
         wanted = {port.get("targetPort", port["name"]) for port in service["spec"]["ports"]}
         if not wanted <= ports:
             yield f"Service {service['metadata']['name']}: no pod has {sorted(wanted - ports)}"
@@ -172,7 +203,10 @@ def user_faults(values):
         wanted = {"admin": "norn-admins", "querier": "norn-readers"}.get(role, "norn-web")
         if mounted(pod, container, "--web.config.file")[0]["secret"]["secretName"] != wanted:
             yield f"{role}: does not have the users of {wanted}"
-        if role == "querier" and yaml.safe_load(files[mounted(pod, container, "--http.config.file")[1]]).keys() != {"tls_config", "basic_auth"}:
+        if role == "querier" and yaml.safe_load(files[mounted(pod, container, "--http.config.file")[1]]).keys() != {
+            "tls_config",
+            "basic_auth",
+        }:
             yield "querier: does not ask other roles by TLS with the pods' credentials"
         if role == "admin" and "global" in yaml.safe_load(files[mounted(pod, container, "--config.file")[1]])["norn"]:
             yield "admin: answers other clusters"
@@ -182,10 +216,16 @@ def user_faults(values):
         if one["kind"] == "Service" and covers(one["spec"]["selector"], labels):
             if any(given["targetPort"] in port.values() for given in one["spec"]["ports"]):
                 yield f"Service {one['metadata']['name']}: leads to the admin API"
-        if one["kind"] == "NetworkPolicy" and any({"port": port["containerPort"]} in rule.get("ports", []) for rule in one["spec"]["ingress"]):
+        if one["kind"] == "NetworkPolicy" and any(
+            {"port": port["containerPort"]} in rule.get("ports", []) for rule in one["spec"]["ingress"]
+        ):
             yield "the NetworkPolicy opens the admin API"
     notes = "".join(render(values, suffix="NOTES.txt").values())
-    if "http://" in notes or "https://norn.monitoring:9090" not in notes or "port-forward deployment/norn-admin 9090:9160" not in notes:
+    if (
+        "http://" in notes
+        or "https://norn.monitoring:9090" not in notes
+        or "port-forward deployment/norn-admin 9090:9160" not in notes
+    ):
         yield f"the notes give other addresses: {notes}"
 
 
@@ -196,7 +236,9 @@ def configuration_faults(files, norn):
             for name, text in one["data"].items():
                 (pathlib.Path(directory) / name).write_text(text)
         for name in (path.name for pattern in ("prometheus.yml", "norn*.yml") for path in pathlib.Path(directory).glob(pattern)):
-            checked = subprocess.run([norn, "check", "config", "--syntax-only", f"{directory}/{name}"], capture_output=True, text=True)
+            checked = subprocess.run(
+                [norn, "check", "config", "--syntax-only", f"{directory}/{name}"], capture_output=True, text=True
+            )
             if checked.returncode:
                 yield f"{name}: {checked.stderr.strip() or checked.stdout.strip()}"
 
@@ -220,12 +262,22 @@ def alertmanager_faults(values):
         yield "does not read existingSecretKey"
     files = {name: text for one in everything if one["kind"] == "ConfigMap" for name, text in one["data"].items()}
     operator = yaml.safe_load(files["norn.yml"])["norn"]["operator"]
-    if [operator.get(f"alertmanager_config_{key}") for key in ("selector", "namespace_selector", "matcher_strategy")] != [{}, {}, "None"]:
+    if [operator.get(f"alertmanager_config_{key}") for key in ("selector", "namespace_selector", "matcher_strategy")] != [
+        {},
+        {},
+        "None",
+    ]:
         yield f"has {operator}"
-    bound = {(one["roleRef"]["kind"], one["roleRef"]["name"]) for one in everything if one["kind"].endswith("RoleBinding")
-             and any(subject["name"] == pod["spec"]["serviceAccountName"] for subject in one["subjects"])}
+    bound = {
+        (one["roleRef"]["kind"], one["roleRef"]["name"])
+        for one in everything
+        if one["kind"].endswith("RoleBinding")
+        and any(subject["name"] == pod["spec"]["serviceAccountName"] for subject in one["subjects"])
+    }
     rules = [rule for one in everything if (one["kind"], one["metadata"]["name"]) in bound for rule in one["rules"]]
-    missing = {"alertmanagerconfigs", "namespaces", "secrets", "events"} - {name for rule in rules for name in rule.get("resources", [])}
+    missing = {"alertmanagerconfigs", "namespaces", "secrets", "events"} - {
+        name for rule in rules for name in rule.get("resources", [])
+    }
     if missing or not pod["spec"]["automountServiceAccountToken"]:
         yield f"has no token, or no rights for {sorted(missing)}"
 
@@ -233,11 +285,18 @@ def alertmanager_faults(values):
 def receiver_secret_faults() -> Iterator[str]:
     """Ingesters get the Secrets of the receivers that they send to, and no others."""
     receivers = [
-        {"name": name, "url": "http://127.0.0.1:1", "from_storage": name == "stored", "bearer_token_file": f"/etc/norn/secrets/{name}/t"}
+        {
+            "name": name,
+            "url": "http://127.0.0.1:1",
+            "from_storage": name == "stored",
+            "bearer_token_file": f"/etc/norn/secrets/{name}/t",
+        }
         for name in ("stored", "queued")
     ]
     everything = objects(render({**BUCKET, "secrets": ["stored", "queued"], "prometheusConfig": {"remote_write": receivers}}))
-    containers = [own for one in everything if one["kind"] == "StatefulSet" for own in one["spec"]["template"]["spec"]["containers"]]
+    containers = [
+        own for one in everything if one["kind"] == "StatefulSet" for own in one["spec"]["template"]["spec"]["containers"]
+    ]
     paths = [mount["mountPath"] for one in containers if one["name"] == "ingester" for mount in one["volumeMounts"]]
     if [path for path in paths if path.startswith("/etc/norn/secrets/")] != ["/etc/norn/secrets/stored"]:
         yield f"an ingester that sends from storage mounts {paths}"
@@ -272,26 +331,51 @@ def main():
     found = []
     # An Alertmanager in the pods of all roles.
     values = {"as it stands": BUCKET, "with an Alertmanager": {**BUCKET, "alertmanager": {"existingSecret": "own"}}}
-    others = {"served": True, "allowUnauthenticated": True, "clusters": [{"name": "us", "addresses": ["norn-clusters.us.example:9096"]}]}
+    others = {
+        "served": True,
+        "allowUnauthenticated": True,
+        "clusters": [{"name": "us", "addresses": ["norn-clusters.us.example:9096"]}],
+    }
     values["beside other clusters"] = {**BUCKET, "otherClusters": others}
     values["with an admin querier"] = {**BUCKET, "otherClusters": others, "adminApi": {"enabled": True, "webConfigSecret": "b"}}
     values["with AlertmanagerConfigs"] = {
-        **BUCKET, "alertmanager": {"existingSecret": "own", "existingSecretKey": "alertmanager.yaml"}, "secretNamespaces": ["shop"],
-        "alertmanagerConfigSelector": {}, "alertmanagerConfigMatcherStrategy": "None",
-        "separateRoles": True, "serviceAccount": {"scraperAnnotations": {"eks.amazonaws.com/role-arn": "arn"}}}
+        **BUCKET,
+        "alertmanager": {"existingSecret": "own", "existingSecretKey": "alertmanager.yaml"},
+        "secretNamespaces": ["shop"],
+        "alertmanagerConfigSelector": {},
+        "alertmanagerConfigMatcherStrategy": "None",
+        "separateRoles": True,
+        "serviceAccount": {"scraperAnnotations": {"eks.amazonaws.com/role-arn": "arn"}},
+    }
     needs = {"values-single.yaml": {}, "values-hub.yaml": {}, "values-spoke.yaml": SPOKE}
     for file in [*sorted(CHART.glob("values-*.yaml")), *sorted((CHART / "ci").glob("*-values.yaml"))]:
         values[file.name] = merged(needs.get(file.name, BUCKET), yaml.safe_load(file.read_text()))
     values["one pod with everything"] = merged(values["beside other clusters"], values["with an Alertmanager"], preset("single"))
     values["with a class and claims"] = merged(BUCKET, preset("eks"), {"storageClass": {"create": True}, "ephemeralClaims": True})
-    values["with autoscalers"] = merged(BUCKET, preset("large"), {
-        "querier": {"autoscaling": {"enabled": True}},
-        "gateway": {"autoscaling": {"enabled": True, "maxReplicas": 4, "behavior": {"scaleDown": {"selectPolicy": "Disabled"}}}},
-        "scraper": {"autoscaling": {"enabled": True, "metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization"}}}]}}})
+    values["with autoscalers"] = merged(
+        BUCKET,
+        preset("large"),
+        {
+            "querier": {"autoscaling": {"enabled": True}},
+            "gateway": {
+                "autoscaling": {"enabled": True, "maxReplicas": 4, "behavior": {"scaleDown": {"selectPolicy": "Disabled"}}}
+            },
+            "scraper": {
+                "autoscaling": {
+                    "enabled": True,
+                    "metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization"}}}],
+                }
+            },
+        },
+    )
     values["in GCS"] = merged(BUCKET, {"objectStore": {"type": "GCS", "endpoint": "storage.example"}})
     values["in Azure"] = merged(BUCKET, {"objectStore": {"type": "AZURE", "storageAccount": "a", "prefix": "eu"}})
     grants = [{"anonymous": True, "tenants": "all", "may": ["read"]}]
-    values["with tenants"] = {**BUCKET, "usage": True, "access": {"grants": grants, "default_limits": {"samples_per_second": 1000000}}}
+    values["with tenants"] = {
+        **BUCKET,
+        "usage": True,
+        "access": {"grants": grants, "default_limits": {"samples_per_second": 1000000}},
+    }
     for place, given in values.items():
         files = render(given)
         found += [f"{place}: {fault}" for fault in faults(files)]
@@ -300,7 +384,10 @@ def main():
         if norn:
             found += [f"{place}: {fault}" for fault in configuration_faults(files, norn)]
     for separate in (True, False):
-        found += [f"separateRoles={separate}: {fault}" for fault in user_faults({**values["all-values.yaml"], "otherClusters": others, "separateRoles": separate})]
+        found += [
+            f"separateRoles={separate}: {fault}"
+            for fault in user_faults({**values["all-values.yaml"], "otherClusters": others, "separateRoles": separate})
+        ]
         teams = {**values["with AlertmanagerConfigs"], "separateRoles": separate}
         found += [f"separateRoles={separate}: the Alertmanager {fault}" for fault in alertmanager_faults(teams)]
     found += clusters_port_faults()
