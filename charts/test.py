@@ -56,6 +56,8 @@ DISCOVERY_SECRETS = [
 REFUSED = [
     ({}, "objectStore.bucket is missing"),
     ({"objectStore": {"bucket": "b", "endpoint": "https://minio:9000"}}, "endpoint"),
+    ({"objectStore": {"bucket": "b", "endpoint": "minio:90000"}}, "endpoint"),
+    ({"objectStore": {"bucket": "my blocks"}}, "bucket"),
     ({**BUCKET, "ingestor": {}}, "ingestor"),
     ({**BUCKET, "ingester": {"replica": 5}}, "replica"),
     ({**BUCKET, "ingester": {"replicas": 2}}, "a cluster needs 3"),

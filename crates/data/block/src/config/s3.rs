@@ -126,6 +126,27 @@ sections! {
 }
 
 impl RawS3 {
+    /// Checks that the endpoint and the bucket make a URL. The library panics at its first request if they do not.
+    fn check_address(&self) -> Result<(), BlockError> {
+        for (key, value) in [("bucket", &self.bucket), ("endpoint", &self.endpoint)] {
+            if value.is_empty() {
+                return Err(config_error(format!("config.{key} is empty")));
+            }
+            if let Some(invalid) = value.chars().find(|c| !c.is_ascii_graphic() || "<>`".contains(*c)) {
+                return Err(config_error(format!("config.{key} {value:?} must not contain {invalid:?}")));
+            }
+        }
+        let endpoint = &self.endpoint;
+        if let Some((_, host)) = endpoint.split_once("://") {
+            let reason =
+                format!("config.endpoint {endpoint:?} has a scheme: write {:?}", host.trim_end_matches('/'));
+            return Err(config_error(reason + ", and insecure: true for plain HTTP"));
+        }
+        url::Url::parse(&format!("http://{endpoint}")).map(drop).map_err(|error| {
+            config_error(format!("config.endpoint {endpoint:?} is not HOST or HOST:PORT: {error}"))
+        })
+    }
+
     pub(super) fn into_config(self, prefix: &str) -> Result<S3Config, BlockError> {
         let unsupported = [
             ("signature_version2", self.signature_version2),
@@ -136,16 +157,7 @@ impl RawS3 {
         if let Some((key, _)) = unsupported.iter().find(|(_, is_set)| *is_set) {
             return Err(config_error(format!("config.{key} is not supported")));
         }
-        for (key, value) in [("bucket", &self.bucket), ("endpoint", &self.endpoint)] {
-            if value.is_empty() {
-                return Err(config_error(format!("config.{key} is empty")));
-            }
-        }
-        if self.endpoint.contains("://") {
-            let host = self.endpoint.split("://").nth(1).unwrap_or_default().trim_end_matches('/');
-            let reason = format!("config.endpoint {:?} has a scheme: write {host:?}", self.endpoint);
-            return Err(config_error(reason + ", and insecure: true for plain HTTP"));
-        }
+        self.check_address()?;
         let virtual_hosted = match self.bucket_lookup_type.as_str() {
             "" | "auto" | "path" => false,
             "virtual-hosted" => true,
@@ -316,6 +328,21 @@ mod tests {
 
     fn settings(bucket: &str, key: &str) -> String {
         format!("type: S3\nconfig: {{bucket: {bucket}, endpoint: e, access_key: {key}, secret_key: s}}")
+    }
+
+    #[test]
+    fn an_address_that_makes_no_url_is_refused_with_its_key() {
+        for (bucket, endpoint, expected) in [
+            ("my blocks", "minio:9000", "config.bucket \"my blocks\" must not contain ' '"),
+            ("<BUCKET>", "minio:9000", "config.bucket \"<BUCKET>\" must not contain '<'"),
+            ("blocks", "minio:9000 ", "config.endpoint \"minio:9000 \" must not contain ' '"),
+            ("blocks", "minio:90000", "config.endpoint \"minio:90000\" is not HOST or HOST:PORT"),
+            ("blocks", "http://minio:9000/", "has a scheme: write \"minio:9000\""),
+        ] {
+            let text = format!("type: S3\nconfig: {{bucket: '{bucket}', endpoint: '{endpoint}'}}");
+            let error = service::chain(&ObjectStoreConfig::from_thanos_yaml(&text).unwrap_err());
+            assert!(error.contains(expected), "{error}");
+        }
     }
 
     #[tokio::test]
