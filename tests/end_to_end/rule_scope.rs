@@ -301,10 +301,16 @@ async fn alerts_of_other_clusters_go_on_while_one_is_away() {
 
     us.kill();
     wait_for("Unset without us; Sum err -; Renamed err -; Abort err us; Warn without us").await;
-    write(&eu, "load", now_ms(), 100.0).await;
+    // A second earlier, since the next sample may come within the same one.
+    write(&eu, "load", now_ms() - 1000, 100.0).await;
     wait_for("Unset without -,us; Sum err -; Renamed err -; Abort err us; Warn without -,us").await;
     write(&eu, "load", now_ms(), 1.0).await;
     wait_for("Unset without us; Sum err -; Renamed err -; Abort err us; Warn without us").await;
+
+    // As from a probe of us that eu runs.
+    let probe = [series("load", &[("cluster", "us"), ("job", "probe")], vec![(now_ms(), 100.0)])];
+    RemoteWriter::new(&eu.address).write(&probe).await.expect("acknowledged");
+    wait_for("Unset without us,us; Sum err -; Renamed err -; Abort err us; Warn without us,us").await;
 }
 
 /// Returns a rule's name, its health or that it goes on without `us`, and the clusters of its alerts. Those of `eu` have no such label.

@@ -1,16 +1,16 @@
 //! Lets an alerting rule go on without the clusters that are away.
 //!
 //! That is correct only if one label separates the series of the absent clusters from those of the others, and each
-//! series of the result depends on a single value of that label. The ruler then leaves the alerts of the absent
-//! clusters as they are. In doubt, the rule fails. With `warn`, the rule gets a partial result instead, which counts as
-//! complete only for the local cluster.
+//! series of the result depends on a single value of that label. Every series that a cluster gives may begin an alert, but
+//! the ruler resolves only those whose value no absent cluster is known to have. Without such a label, the rule fails. With
+//! `warn`, it gets a partial result instead, which counts as complete only for the local cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::{Completeness, QueryContext, ViewSource};
+use model::Matcher;
 use model::labels::quote;
-use model::{LabelSet, Matcher};
 use promql::{EngineConfig, Expr};
 use proto::query::ReadClusters;
 use storage::Queryable;
@@ -24,16 +24,7 @@ pub(crate) struct AbsentClusters<'a> {
     uuids: Vec<String>,
     /// Each cluster's name, with the reason why it is away.
     reasons: Vec<String>,
-    division: LabelDivision,
-}
-
-/// How one label divides the series of a query between absent clusters and the others.
-#[derive(Debug, PartialEq, Eq)]
-struct LabelDivision {
-    label: String,
-    absent_values: BTreeSet<String>,
-    /// The values that only the other clusters have.
-    read_values: BTreeSet<String>,
+    read: ReadClusters,
 }
 
 impl<'a> AbsentClusters<'a> {
@@ -60,19 +51,13 @@ impl<'a> AbsentClusters<'a> {
         let config = rule.clusters.engine.config();
         let expr = promql::parse_with(rule.query, config.parser).ok()?;
         let mut labels = absent.first()?.external.keys().filter(|label| !overwritten.contains(label));
-        let division = labels.find_map(|label| divide(&expr, config, label, &absent, &read))?;
-        Some(Self { rule, uuids: absent.iter().map(|known| known.uuid.clone()).collect(), reasons, division })
-    }
-
-    /// Returns whether a series of the result may lack input from an absent cluster.
-    pub(crate) fn may_affect(&self, series: &LabelSet) -> bool {
-        self.division.absent_values.contains(series.get(&self.division.label))
+        let read = labels.find_map(|label| divide(&expr, config, label, &absent, &read))?;
+        Some(Self { rule, uuids: absent.iter().map(|known| known.uuid.clone()).collect(), reasons, read })
     }
 
     /// Returns what the result covers, and a warning for each absent cluster.
     pub(crate) fn describe(self) -> (ReadClusters, Vec<String>) {
-        let LabelDivision { label, read_values, .. } = self.division;
-        (ReadClusters { label, values: read_values.into_iter().collect() }, self.reasons)
+        (self.read, self.reasons)
     }
 }
 
@@ -101,14 +86,14 @@ pub(crate) fn describe_own_cluster(rule: &RuleViews<'_>, overwritten: &[String])
     Some(ReadClusters { label: label.clone(), values: own_value.cloned().into_iter().collect() })
 }
 
-/// Returns how a label divides the series of a query; `None` if the absent clusters may matter to the results of another.
+/// Returns the values of a label that only the `read` clusters have; `None` if the absent clusters may matter to the results of another.
 fn divide(
     expr: &Expr,
     config: &EngineConfig,
     label: &str,
     absent: &[&KnownCluster],
     read: &[&KnownCluster],
-) -> Option<LabelDivision> {
+) -> Option<ReadClusters> {
     if !promql::is_separable_by(expr, label, config) {
         return None;
     }
@@ -127,7 +112,7 @@ fn divide(
         let own_values = list_own_values(known, label, expr).unwrap_or_default();
         read_values.extend(own_values.into_iter().filter(|value| !absent_values.contains(value)));
     }
-    Some(LabelDivision { label: label.to_owned(), absent_values, read_values })
+    Some(ReadClusters { label: label.to_owned(), values: read_values.into_iter().collect() })
 }
 
 /// Returns the values that the query's metrics carry themselves in a cluster, as those of its spokes do; `None` if they are not known.
@@ -162,8 +147,8 @@ mod tests {
         let read = cluster("eu", Some(&["edge", "shared"]));
         let presence = Presence::Assumed { reason: "gone".into() };
         for (query, absent, expected) in [
-            ("load > 1", cluster("us", Some(&[])), Some("us; edge eu shared")),
-            ("sum by (cluster) (load) > 1", cluster("us", Some(&["shared"])), Some("shared us; edge eu")),
+            ("load > 1", cluster("us", Some(&[])), Some("edge eu shared")),
+            ("sum by (cluster) (load) > 1", cluster("us", Some(&["shared"])), Some("edge eu")),
             ("sum(load) > 1", cluster("us", Some(&[])), None),
             ("absent(load)", cluster("us", Some(&[])), None),
             ("load > 1", cluster("us", Some(&["eu"])), None),
@@ -174,11 +159,7 @@ mod tests {
         ] {
             let expr = promql::parse(query).expect("a valid query");
             let division = divide(&expr, &EngineConfig::default(), "cluster", &[&absent], &[&read]);
-            let values = division.map(|division| {
-                [division.absent_values, division.read_values]
-                    .map(|set| Vec::from_iter(set).join(" "))
-                    .join("; ")
-            });
+            let values = division.map(|read| read.values.join(" "));
             assert_eq!(values.as_deref(), expected, "{query} without {absent:?}");
         }
     }

@@ -1,5 +1,6 @@
 //! The gRPC service by which rulers evaluate their queries.
 
+use std::collections::HashSet;
 use std::sync::{Arc, Once};
 
 use access::{Caller, FollowedTenants};
@@ -58,7 +59,7 @@ impl Query for InstantService {
         if let Some(absent) = AbsentClusters::find(&views, &rule.label_names) {
             let of_the_others = self.queries.run_rule(query_request, scope, &absent).await;
             match of_the_others {
-                Ok(result) => return Ok(Response::new(build_response_without(result, absent)?)),
+                Ok(others) => return Ok(Response::new(build_response_without(others, result.ok(), absent)?)),
                 // Something else is missing too, but `warn` has given a result.
                 Err(_) if result.is_ok() => {}
                 Err(error) => return Err(status(error.kind(), error.to_string())),
@@ -98,13 +99,19 @@ fn build_response(
     Ok(InstantResponse { samples: samples(result.value)?, warnings: result.warnings, read_clusters })
 }
 
+/// `partial` is what all clusters gave with `warn`. It may have series of one that lacks only some of its shards.
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]
 fn build_response_without(
     mut result: QueryResult,
+    partial: Option<QueryResult>,
     absent: AbsentClusters<'_>,
 ) -> Result<InstantResponse, Status> {
-    if let QueryValue::Vector(samples) = &mut result.value {
-        samples.retain(|sample| !absent.may_affect(&sample.labels));
+    if let QueryValue::Vector(samples) = &mut result.value
+        && let Some(QueryValue::Vector(mut further)) = partial.map(|partial| partial.value)
+    {
+        let known: HashSet<_> = samples.iter().map(|sample| &sample.labels).collect();
+        further.retain(|sample| !known.contains(&sample.labels));
+        samples.append(&mut further);
     }
     let (read, reasons) = absent.describe();
     result.warnings.extend(reasons);
