@@ -56,6 +56,11 @@ impl RuleViews<'_> {
             remote.clusters.retain(|known| !uuids.contains(&known.uuid));
         }
         chosen.remotes.retain(|remote| !remote.clusters.is_empty());
+        // A cluster without a majority would wait for a leader, and with it every later rule of the group. For a partial
+        // result it does not wait.
+        if completeness == Completeness::Exact {
+            chosen.remotes.iter().for_each(RemoteQuerier::give_up_if_incomplete);
+        }
         all.with_other_systems(chosen, &scope, context.admission())
     }
 }

@@ -175,6 +175,21 @@ impl RemoteQuerier {
         }
     }
 
+    /// Gives the entry up for this query if it has announced that one of these clusters cannot be read in full.
+    pub(crate) fn give_up_if_incomplete(&self) {
+        let describe = |known: &KnownCluster| match known.problem()? {
+            reason if known.is_announced_by_member() => Some(reason.to_owned()),
+            reason => Some(format!("cluster {}: {reason}", known.quote_title())),
+        };
+        // An entry that is away fails at once anyway, and a new one may be about to answer.
+        if matches!(self.status.health, EntryHealth::Live)
+            && let Some(reason) = self.clusters.iter().find_map(describe)
+        {
+            let error = self.error(ErrorKind::Unavailable, &reason);
+            self.failed.get_or_init(|| (error.kind, error.message));
+        }
+    }
+
     fn malformed(&self, error: UnpackError) -> CallError {
         let text = format!("malformed response: {error}");
         CallError::Local(self.error(ErrorKind::Corrupt, &text))
