@@ -199,6 +199,11 @@ impl FanOut {
         Ok((responses.into_iter().flatten().collect(), [unserved, warnings.concat()].concat()))
     }
 
+    /// Returns a warning for each group of needed clusters that have the same external labels.
+    fn warn_of_alike(&self, wanted: &[Selection]) -> Vec<String> {
+        alike_warnings(self.needed(wanted).into_iter().flat_map(|member| member.clusters()))
+    }
+
     /// Selects from all sources, without merging.
     async fn find(
         &self,
@@ -206,14 +211,9 @@ impl FanOut {
         memory: &QueryMemory,
     ) -> Result<SourceSeries, StorageError> {
         let wanted = Selection::from_selects(std::slice::from_ref(request));
-        let mut warnings =
-            alike_warnings(self.needed(&wanted).into_iter().flat_map(|member| member.clusters()));
+        let mut warnings = self.warn_of_alike(&wanted);
         let mut request = request.clone();
-        if let Some(warning) = warnings.first() {
-            // Such a caller cannot pass on the warning, and the merge may lose the series of one cluster.
-            if self.options.completeness == Completeness::Exact {
-                return Err(StorageError::new(ErrorKind::Unavailable, warning.clone()));
-            }
+        if !warnings.is_empty() {
             // Intervals of two clusters cannot be merged as replicas.
             request.resolution.preferred_ms = 0;
         }
@@ -267,7 +267,15 @@ impl FanOut {
 impl Queryable for FanOut {
     async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
         let found = self.find(request, memory).await?;
-        let set = merge::by_origin(found, request, Arc::clone(&self.options.clusters)).await?;
+        // Such a caller cannot pass on the warning, and a merge of replicas may lose the samples of one cluster.
+        let refusal = match self.options.completeness {
+            Completeness::Exact => {
+                self.warn_of_alike(&Selection::from_selects(std::slice::from_ref(request)))
+            }
+            Completeness::Strict | Completeness::Partial => Vec::new(),
+        };
+        let refusal = (!refusal.is_empty()).then(|| refusal.join("; "));
+        let set = merge::by_origin(found, request, Arc::clone(&self.options.clusters), refusal).await?;
         self.check_total(request, set.series.len())?;
         Ok(set)
     }

@@ -118,7 +118,8 @@ async fn a_rule_shows_the_metrics_and_clusters_that_it_lacks() {
         if is_logged { Ok(()) } else { Err("none yet".to_owned()) }
     })
     .await;
-    wait_for_gauge(&eu, "mixed", 6).await;
+    // The rule that names the cluster goes on with a warning.
+    wait_for_gauge(&eu, "mixed", 7).await;
     let data = eu.api().json("/api/v1/rules?rule_name[]=Partial").await.expect("it answers");
     let rule = &data["data"]["groups"][0]["rules"][0];
     assert!(

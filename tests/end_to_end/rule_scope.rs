@@ -313,6 +313,33 @@ async fn alerts_of_other_clusters_go_on_while_one_is_away() {
     wait_for("Unset without us,us; Sum err -; Renamed err -; Abort err us; Warn without us,us").await;
 }
 
+#[tokio::test]
+async fn alerts_go_on_after_a_restart_and_beside_a_cluster_that_has_never_answered() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut us, far) = start_cluster(dir.path(), "us", "").await;
+    write(&us, "load", now_ms(), 100.0).await;
+    let rules = "groups: [{name: g, scope: all, rules: [{alert: High, expr: load > 50}]}]";
+    let silent = format!("{{name: asia, addresses: ['127.0.0.1:{}']}}", free_ports(1));
+    let global = format!("{{clusters: [{{name: us, addresses: ['{far}']}}, {silent}]}}");
+    let wait_for = async |eu: &NornProcess, expected: &str| {
+        until(expected, async || {
+            let data = eu.api().data("/api/v1/rules", &[("clusters", "eu")]).await?;
+            let rule = &data["groups"][0]["rules"][0];
+            if describe_alerting_rule(rule) == expected { Ok(rule.clone()) } else { Err(data.to_string()) }
+        })
+        .await
+    };
+    let mut eu = start_eu(dir.path(), rules, &global).await;
+    wait_for(&eu, "High ok us").await;
+
+    us.kill();
+    eu.kill();
+    let eu = start_eu(dir.path(), rules, &global).await;
+    wait_for(&eu, "High without us").await;
+    write(&eu, "load", now_ms(), 100.0).await;
+    wait_for(&eu, "High without -,us").await;
+}
+
 /// Returns a rule's name, its health or that it goes on without `us`, and the clusters of its alerts. Those of `eu` have no such label.
 fn describe_alerting_rule(rule: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();

@@ -318,6 +318,10 @@ async fn an_empty_file_is_rejected_and_equal_labels_are_reported() {
     hub.wait_for_metric(r#"norn_files_rejected{kind="list of clusters"} 0"#).await;
     hub.wait_for_error(r#"clusters "eu" and "twin" have the same external labels"#).await;
     assert_eq!(hub.ask_as_alert("sum(load)").await, 503);
+    for (site, sender) in [(&eu, "a"), (&twin, "b")] {
+        site.write(&[series("sent", &[("sender", sender)], vec![(now_ms(), 1.0)])]).await;
+    }
+    assert_eq!(hub.ask_as_alert("sum(sent)").await, 200, "they share no series of this metric");
     write("twin.yml", "[]");
     becomes(&hub.norn, "sum(load)", "1").await;
     assert_eq!(hub.errors().await, "");

@@ -18,6 +18,9 @@ use storage::Queryable;
 use super::RuleViews;
 use crate::sources::KnownCluster;
 
+/// The external label by which an entry that has never answered, and has no `external_labels`, is taken to differ from the others.
+const USUAL_LABEL: &str = "cluster";
+
 /// The clusters that a rule goes on without, and the views of the others.
 pub(crate) struct AbsentClusters<'a> {
     rule: &'a RuleViews<'a>,
@@ -50,7 +53,9 @@ impl<'a> AbsentClusters<'a> {
         }
         let config = rule.clusters.engine.config();
         let expr = promql::parse_with(rule.query, config.parser).ok()?;
-        let mut labels = absent.first()?.external.keys().filter(|label| !overwritten.contains(label));
+        let labels = absent.iter().flat_map(|known| known.external.keys().map(String::as_str));
+        let labels = labels.chain(absent.first().map(|_| USUAL_LABEL));
+        let mut labels = labels.filter(|label| overwritten.iter().all(|other| other != label));
         let read = labels.find_map(|label| divide(&expr, config, label, &absent, &read))?;
         Some(Self { rule, uuids: absent.iter().map(|known| known.uuid.clone()).collect(), reasons, read })
     }
@@ -99,6 +104,15 @@ fn divide(
     }
     let mut absent_values = BTreeSet::new();
     for known in absent {
+        if known.is_assumed() && known.external.is_empty() {
+            // Its value is not among those that are read, so its alerts stay. But a successor has the value of another cluster.
+            let is_usual =
+                label == USUAL_LABEL && read.iter().any(|other| other.external.contains_key(label));
+            if !is_usual || known.is_unknown_successor() {
+                return None;
+            }
+            continue;
+        }
         absent_values.insert(known.external.get(label)?.clone());
         absent_values.extend(list_own_values(known, label, expr)?);
     }
@@ -117,10 +131,6 @@ fn divide(
 
 /// Returns the values that the query's metrics carry themselves in a cluster, as those of its spokes do; `None` if they are not known.
 fn list_own_values(known: &KnownCluster, label: &str, expr: &Expr) -> Option<Vec<String>> {
-    // A cluster that has never answered may receive from any spoke.
-    if known.is_assumed() {
-        return None;
-    }
     let is_selected = |value: &&String| {
         let matcher = Matcher::equal(label, value.as_str());
         expr.selectors().any(|selector| known.may_match(&matcher, selector))
@@ -130,6 +140,8 @@ fn list_own_values(known: &KnownCluster, label: &str, expr: &Expr) -> Option<Vec
 
 #[cfg(test)]
 mod tests {
+    use model::TimestampMs;
+
     use super::*;
     use crate::sources::known::Presence;
 
@@ -146,6 +158,7 @@ mod tests {
     fn a_rule_goes_on_only_if_the_absent_cluster_cannot_matter_to_another() {
         let read = cluster("eu", Some(&["edge", "shared"]));
         let presence = Presence::Assumed { reason: "gone".into() };
+        let silent = KnownCluster { presence: presence.clone(), ..KnownCluster::default() };
         for (query, absent, expected) in [
             ("load > 1", cluster("us", Some(&[])), Some("edge eu shared")),
             ("sum by (cluster) (load) > 1", cluster("us", Some(&["shared"])), Some("edge eu")),
@@ -155,7 +168,9 @@ mod tests {
             ("load > 1", cluster("eu", Some(&[])), None),
             ("load > 1", cluster("us", None), None),
             ("load > 1", KnownCluster::default(), None),
-            ("load > 1", KnownCluster { presence, ..cluster("us", Some(&[])) }, None),
+            ("load > 1", KnownCluster { presence, ..cluster("us", Some(&[])) }, Some("edge eu shared")),
+            ("load > 1", silent.clone(), Some("edge eu shared")),
+            ("load > 1", KnownCluster { takeover_ms: Some(TimestampMs(1)), ..silent }, None),
         ] {
             let expr = promql::parse(query).expect("a valid query");
             let division = divide(&expr, &EngineConfig::default(), "cluster", &[&absent], &[&read]);

@@ -48,10 +48,14 @@ pub(super) async fn side_by_side(
 }
 
 /// Merges the responses to a select. `clusters` are all that the querier knows.
+///
+/// # Errors
+/// With the text of `refusal`, if two clusters with the same external labels have the same series.
 pub(super) async fn by_origin(
     found: SourceSeries,
     request: &SelectRequest,
     clusters: Arc<[HeldCluster]>,
+    refusal: Option<String>,
 ) -> Result<SeriesSet, StorageError> {
     let SourceSeries { lists, mut warnings, memory, coarse } = found;
     let mut readable = Vec::with_capacity(lists.len());
@@ -66,7 +70,7 @@ pub(super) async fn by_origin(
     }
     let kind = SeriesKind::from(request.aggregate);
     let mut merger =
-        SeriesMerger { range: request.range, kind, clusters, memory, apart: None, differing: None };
+        SeriesMerger { range: request.range, kind, clusters, refusal, memory, apart: None, differing: None };
     let size = WorkLength::short_if(readable.len() <= 1);
     let merged = size
         .run_in(merger.memory.work_pool(), move || merger.merge(readable).map(|series| (series, merger)))
@@ -84,6 +88,8 @@ struct SeriesMerger {
     range: TimeRange,
     kind: SeriesKind,
     clusters: Arc<[HeldCluster]>,
+    /// Set if replicas may not be merged, with the reason.
+    refusal: Option<String>,
     /// Grows by the samples that are decoded.
     memory: MemoryReservation,
     /// The warning about the first series that were kept apart.
@@ -176,6 +182,10 @@ impl SeriesMerger {
 
     /// Joins the copies of one origin.
     fn merge_origin(&mut self, copies: &[&SeriesCopy<'_>]) -> Result<SeriesSamples, StorageError> {
+        if let Some(refusal) = self.refusal.as_ref().filter(|_| has_replicas(copies)) {
+            let text = format!("{refusal} (both have {})", copies[0].1.labels);
+            return Err(StorageError::new(ErrorKind::Unavailable, text));
+        }
         let mut replicas: BTreeMap<(TimestampMs, TimestampMs), Vec<SeriesSamples>> = BTreeMap::new();
         let mut supplements = Vec::new();
         for (SeriesOrigin { times, role, .. }, series) in copies.iter().copied() {
@@ -228,6 +238,14 @@ impl SeriesMerger {
         decoded.sort_by_key(|samples| samples.timestamps.first().copied());
         Ok(decoded)
     }
+}
+
+/// Returns whether two clusters of Norn have a copy for the same time.
+fn has_replicas(copies: &[&SeriesCopy<'_>]) -> bool {
+    let clusters = copies.iter().filter(|(origin, _)| origin.role == OriginRole::Cluster);
+    let mut times: Vec<TimeRange> = clusters.map(|(origin, _)| origin.times).collect();
+    times.sort_by_key(|times| times.start);
+    times.windows(2).any(|pair| pair[1].start <= pair[0].end)
 }
 
 fn with_origin(labels: &LabelSet, origin: &str) -> LabelSet {

@@ -98,8 +98,8 @@ impl RuleAlerts {
                 || read_clusters.as_ref().is_none_or(|read| read.values.contains(labels.get(&read.label)));
             let last_read_ms = former.read_ms.unwrap_or(between.start);
             let hold = match result.classify_for(former) {
-                Gap::BeyondTolerance => return outlasts_tolerance(stage, last_read_ms, options),
                 _ if !is_read => Some(AlertHold { read_ms: Some(last_read_ms), ..former }),
+                Gap::BeyondTolerance => return outlasts_tolerance(stage, last_read_ms, options),
                 gap if stage.state() == AlertState::Pending => {
                     result.postpone(stage, gap);
                     None

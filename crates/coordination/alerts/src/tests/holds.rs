@@ -68,11 +68,13 @@ fn unavailable_data_resolves_nothing_during_or_after_an_outage() {
 }
 
 #[test]
-fn the_tolerance_ends_a_hold_whose_cause_goes_on() {
-    for (cause, minutes) in [("r", 61), ("c", 62)] {
-        let notified = states(&format!("x{}", cause.repeat(70)), options(0, 0));
-        assert_eq!(notified, "F".repeat(minutes) + &"R".repeat(71 - minutes), "{cause}");
-    }
+fn the_tolerance_ends_a_hold_whose_recording_rule_goes_on_failing() {
+    assert_eq!(states(&format!("x{}", "r".repeat(70)), options(0, 0)), "F".repeat(61) + &"R".repeat(10));
+}
+
+#[test]
+fn only_an_answer_of_its_own_cluster_resolves_an_alert() {
+    assert_eq!(states(&format!("x{}_", "c".repeat(200)), options(0, 0)), "F".repeat(201) + "R");
 }
 
 #[test]
