@@ -199,8 +199,10 @@ impl GroupAlerts {
         let Some(alerts) = self.find_rule(index).and_then(HeldRule::loaded) else { return };
         let mut alerts = alerts.lock();
         alerts.note_read_clusters(read);
-        if let Some(since_ms) = self.recordings.find_gap_start(&(self.group.lease(), index)) {
-            alerts.note_failed_recording(TimeRange::new(since_ms, eval_ms));
+        if let Some(gap) =
+            self.recordings.find_gap(&(self.group.lease(), index), eval_ms, self.group.interval_ms)
+        {
+            alerts.note_failed_recording(gap);
         }
     }
 

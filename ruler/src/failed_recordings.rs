@@ -1,14 +1,13 @@
 //! Finds the alerting rules whose recorded input is missing, because a recording rule finds something unavailable.
 //!
-//! Their queries succeed, and would soon be empty. So that time counts as a gap for them, which holds their firing alerts.
+//! Their queries succeed, but a range lacks samples at once, and the series vanish a lookback after the last result. That is a gap for them.
 //!
 //! 1. Each evaluation of a recording rule is noted here. Only failures and recent recoveries are kept.
 //! 2. Rulers ask one another for what they know, and the newest evaluation of each rule wins. So a failure keeps its start when its
 //!    group moves to another ruler.
 //! 3. `readers` follows the failed rules through the rules that read their results.
 //!
-//! Nothing is stored: after a restart of all rulers, or when an edit moves the rule, the next failure begins a new gap. The crate `alerts`
-//! lets earlier holds go on through it.
+//! Nothing is stored: after a restart of all rulers, or when an edit moves the rule, the next failure begins a new gap.
 
 mod readers;
 
@@ -16,11 +15,12 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use model::TimestampMs;
+use alerts::AlertTimes;
+use model::{TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use proto::rules::RecordingOutcome;
 
-use self::readers::find_alerting_readers;
+use self::readers::{InputLoss, find_alerting_readers};
 use crate::groups::GroupWorkers;
 use crate::peers::ask_for_recordings;
 
@@ -36,31 +36,43 @@ pub(crate) type RulePosition = (String, usize);
 #[derive(Default)]
 pub(crate) struct FailedRecordings {
     evaluations: Mutex<HashMap<RulePosition, LastEvaluation>>,
-    /// Since when each affected alerting rule has lacked recorded input.
-    gap_starts: Mutex<HashMap<RulePosition, TimestampMs>>,
+    /// The alerting rules that depend on failed recording rules.
+    losses: Mutex<HashMap<RulePosition, InputLoss>>,
 }
 
 #[derive(Clone, Copy)]
 struct LastEvaluation {
     eval_ms: TimestampMs,
-    /// `None` once the rule has recovered.
+    /// The time of its last result; `None` once the rule has recovered.
     failing_since_ms: Option<TimestampMs>,
 }
 
 impl FailedRecordings {
-    /// Notes an evaluation of a recording rule. A rule that fails by its own error has missed nothing.
-    pub(crate) fn note(&self, rule: RulePosition, eval_ms: TimestampMs, is_missed: bool) {
+    /// Notes an evaluation of a recording rule that follows the result of `former_ms`. One that fails by its own error has missed nothing.
+    pub(crate) fn note(
+        &self,
+        rule: RulePosition,
+        former_ms: TimestampMs,
+        eval_ms: TimestampMs,
+        is_missed: bool,
+    ) {
         let mut evaluations = self.evaluations.lock();
         let since_ms = evaluations.get(&rule).and_then(|last| last.failing_since_ms);
         if is_missed || since_ms.is_some() {
-            let failing_since_ms = is_missed.then_some(since_ms.unwrap_or(eval_ms));
+            let failing_since_ms = is_missed.then_some(since_ms.unwrap_or(former_ms));
             evaluations.insert(rule, LastEvaluation { eval_ms, failing_since_ms });
         }
     }
 
-    /// Returns since when an alerting rule has lacked recorded input, if it still does.
-    pub(crate) fn find_gap_start(&self, rule: &RulePosition) -> Option<TimestampMs> {
-        self.gap_starts.lock().get(rule).copied()
+    /// Returns an alerting rule's gap, if it lacks recorded input by its next evaluation: the failure may be over by then.
+    pub(crate) fn find_gap(
+        &self,
+        rule: &RulePosition,
+        eval_ms: TimestampMs,
+        interval_ms: i64,
+    ) -> Option<TimeRange> {
+        let loss = *self.losses.lock().get(rule)?;
+        (loss.missing_ms <= eval_ms + interval_ms).then(|| TimeRange::new(loss.last_result_ms, eval_ms))
     }
 
     /// Returns what other rulers need to know.
@@ -82,13 +94,14 @@ impl FailedRecordings {
             if configured.iter().any(|group| group.recording_rules().next().is_some()) {
                 self.merge(ask_for_recordings(session).await);
             }
-            let failures = self.list_failures(groups.alert_settings().times.outage_tolerance_ms);
+            let AlertTimes { outage_tolerance_ms, lookback_ms, .. } = groups.alert_settings().times;
+            let failures = self.list_failures(outage_tolerance_ms);
             if failures.is_empty() {
-                self.gap_starts.lock().clear();
-            } else if let Ok(starts) =
-                service::blocking(move || find_alerting_readers(&configured, &failures)).await
+                self.losses.lock().clear();
+            } else if let Ok(losses) =
+                service::blocking(move || find_alerting_readers(&configured, &failures, lookback_ms)).await
             {
-                *self.gap_starts.lock() = starts;
+                *self.losses.lock() = losses;
             }
             tokio::time::sleep(UPDATE_INTERVAL).await;
         }

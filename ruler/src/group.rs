@@ -44,6 +44,8 @@ pub(crate) struct GroupEvaluator {
     pub(crate) alerts: GroupAlerts,
     /// What the former ruler has left, or the worker before an edit.
     pub(crate) former_progress: Option<RecordingProgress>,
+    /// The last evaluation that has ended, here or at the former ruler.
+    last_eval_ms: Option<TimestampMs>,
     recorder: GroupRecorder,
     memory: Arc<MemoryPool>,
     /// By the index of their rule.
@@ -86,6 +88,7 @@ impl GroupEvaluator {
             status,
             alerts,
             former_progress: None,
+            last_eval_ms: None,
             recorder,
             memory,
             open_series,
@@ -141,6 +144,7 @@ impl GroupEvaluator {
                 }
             }
         }
+        self.last_eval_ms = self.former_progress.map(|progress| progress.complete_ms);
         // The first evaluation may be an interval away. Until then the alerts go on firing, unless they may be long over.
         if is_edited || self.alerts.find_long_gap().is_none() {
             (0..self.group.rules.len()).for_each(|index| self.show_alerts(index));
@@ -193,6 +197,7 @@ impl GroupEvaluator {
         for run in &group.inputs.independent {
             self.evaluate_run(run.clone(), eval_ms, membership, &mut totals).await?;
         }
+        self.last_eval_ms = Some(eval_ms);
         let failed: Vec<&RuleConfig> = totals.failed.iter().map(|index| &group.rules[*index]).collect();
         self.end_former_series(&failed, eval_ms).await;
         match self.alerts.commit_eval_times(eval_ms).await {

@@ -13,14 +13,23 @@ use crate::load::LoadedGroup;
 /// A rule, by its group and its index in it.
 type GroupRule<'a> = (&'a LoadedGroup, usize);
 
-/// Returns the alerting rules that depend on failed recording rules, each with the start of the earliest of those failures.
+/// When a failed recording rule had its last result, and from when a reader lacks input for that reason.
+#[derive(Clone, Copy)]
+pub(super) struct InputLoss {
+    pub(super) last_result_ms: TimestampMs,
+    pub(super) missing_ms: TimestampMs,
+}
+
+/// Returns the alerting rules that depend on failed recording rules, each with its earliest loss of input.
 pub(super) fn find_alerting_readers(
     groups: &[Arc<LoadedGroup>],
     failures: &HashMap<RulePosition, TimestampMs>,
-) -> HashMap<RulePosition, TimestampMs> {
+    lookback_ms: i64,
+) -> HashMap<RulePosition, InputLoss> {
     let mut unvisited: HashMap<&str, Vec<GroupRule<'_>>> = HashMap::new();
     let mut unvisited_with_patterns: Vec<GroupRule<'_>> = Vec::new();
-    let mut failed: Vec<(GroupRule<'_>, TimestampMs)> = Vec::new();
+    // Each comes with whether the loss is one only for readers with a range.
+    let mut failed: Vec<(GroupRule<'_>, InputLoss, bool)> = Vec::new();
     for group in groups.iter().map(Arc::as_ref) {
         let mut position = (group.lease(), 0);
         for (index, inputs) in group.inputs.rules.iter().enumerate() {
@@ -32,28 +41,33 @@ pub(super) fn find_alerting_readers(
             }
             position.1 = index;
             // After an edit, the position of a failure may be that of an alerting rule.
-            if let (RuleConfig::Recording(_), Some(since_ms)) = (&group.rules[index], failures.get(&position))
+            if let (RuleConfig::Recording(_), Some(&last_ms)) = (&group.rules[index], failures.get(&position))
             {
-                failed.push(((group, index), *since_ms));
+                let loss = |missing_ms| InputLoss { last_result_ms: last_ms, missing_ms };
+                failed.push(((group, index), loss(last_ms), true));
+                failed.push(((group, index), loss(last_ms + lookback_ms), false));
             }
         }
     }
-    // A stack, with the earliest failure on top. Its readers are all visited before the next failure, and each only once.
-    failed.sort_by_key(|(_, since_ms)| std::cmp::Reverse(*since_ms));
-    let mut starts = HashMap::new();
-    while let Some(((group, index), since_ms)) = failed.pop() {
+    // A stack, with the earliest loss on top. Its readers are all visited before the next loss, and each only once.
+    failed.sort_by_key(|(_, loss, _)| std::cmp::Reverse(loss.missing_ms));
+    let mut losses = HashMap::new();
+    while let Some(((group, index), loss, needs_range)) = failed.pop() {
         let RuleConfig::Recording(rule) = &group.rules[index] else {
-            starts.entry((group.lease(), index)).or_insert(since_ms);
+            losses.entry((group.lease(), index)).or_insert(loss);
             continue;
         };
+        let notices =
+            |(reader, at): GroupRule<'_>| !needs_range || !reader.inputs.rules[at].ranges_ms.is_empty();
         for readers in
             unvisited.get_mut(rule.record.as_str()).into_iter().chain([&mut unvisited_with_patterns])
         {
-            let affected = readers.extract_if(.., |reader| may_read(*reader, group, rule));
-            failed.extend(affected.map(|reader| (reader, since_ms)));
+            let affected =
+                readers.extract_if(.., |reader| notices(*reader) && may_read(*reader, group, rule));
+            failed.extend(affected.map(|reader| (reader, loss, false)));
         }
     }
-    starts
+    losses
 }
 
 /// Returns whether a rule may select results of a recording rule. Many objectives share a name, and differ in their `labels`.
@@ -93,6 +107,11 @@ groups:
       - {alert: Other, expr: 'up or {__name__=~"rat|urn"}'}
       - {alert: Listed, expr: '{__name__=~"burn|fire"}'}
       - {alert: Prefix, expr: '{__name__=~"rat.*", slo="b"}'}
+      - {record: slow, expr: z}
+      - {record: mean, expr: 'avg_over_time(slow[1m])'}
+      - {alert: Instant, expr: slow}
+      - {alert: Range, expr: 'rate(slow[1m])'}
+      - {alert: BehindRange, expr: mean}
 "#;
 
     #[test]
@@ -101,17 +120,18 @@ groups:
         let file = NamedFile { name: "r.yml".to_owned(), file, owner: None };
         let groups: Vec<_> = resolve(&file, &RulerConfig::default()).map(Arc::new).collect();
         for (failures, expected) in [
-            (&[(0, 1)][..], "A 1, Any 1, Chained 1, Listed 1"),
-            (&[(1, 1)], "Any 1, B 1, Prefix 1"),
-            (&[(0, 2), (1, 1), (2, 3)], "A 2, Any 1, B 1, Chained 2, Listed 2, Prefix 1"),
+            (&[(0, 1)][..], "A 11, Any 11, Chained 11, Listed 11"),
+            (&[(1, 1)], "Any 11, B 11, Prefix 11"),
+            (&[(0, 2), (1, 1), (2, 3)], "A 12, Any 11, B 11, Chained 12, Listed 12, Prefix 11"),
+            (&[(10, 1)], "BehindRange 1, Instant 11, Range 1"),
             (&[(3, 1), (99, 1)], ""),
         ] {
             let failures = failures
                 .iter()
                 .map(|(index, since_ms)| ((groups[0].lease(), *index), TimestampMs(*since_ms)));
-            let mut starts: Vec<String> = find_alerting_readers(&groups, &failures.collect())
+            let mut starts: Vec<String> = find_alerting_readers(&groups, &failures.collect(), 10)
                 .into_iter()
-                .map(|((_, index), since_ms)| format!("{} {}", groups[0].rules[index].name(), since_ms.0))
+                .map(|((_, index), loss)| format!("{} {}", groups[0].rules[index].name(), loss.missing_ms.0))
                 .collect();
             starts.sort();
             assert_eq!(starts.join(", "), expected);

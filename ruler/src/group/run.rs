@@ -252,7 +252,9 @@ impl GroupEvaluator {
         if matches!(self.group.rules[index], RuleConfig::Recording(_)) {
             let is_missed = result.as_ref().is_err_and(RulerError::is_temporary);
             totals.missed.extend(is_missed.then_some(index));
-            self.alerts.recordings.note((self.group.lease(), index), eval_ms, is_missed);
+            let former_ms =
+                self.last_eval_ms.unwrap_or(eval_ms - self.group.interval_ms) - self.group.query_offset_ms;
+            self.alerts.recordings.note((self.group.lease(), index), former_ms, eval_ms, is_missed);
         }
         let result = overflow.map_or(result, Err);
         self.metrics.evaluations.inc();

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use model::ErrorKind;
+use parking_lot::Mutex;
 use proto::error::status;
+use tests::harness::{RandomNumbers, choose_seed};
 
 use super::support::{RulerBench, RulerEvent, now_ms, pass_seconds, set, stop, until};
 use crate::{RuleHealth, RulerConfig, RulerRole};
@@ -107,7 +109,7 @@ async fn an_unavailable_recording_rule_holds_the_alerts_of_its_readers_on_all_ru
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failing_recording_rule_holds_alerts_through_a_restart_and_a_move() {
+async fn a_failing_recording_rule_holds_alerts_through_a_restart() {
     let rules = "groups: [{name: first, rules: [{record: ratio, expr: blocks}]}, \
                  {name: second, rules: [{alert: A, expr: ratio}]}]";
     let mut bench = RulerBench::new(rules).await;
@@ -133,14 +135,58 @@ async fn a_failing_recording_rule_holds_alerts_through_a_restart_and_a_move() {
     pass_seconds(60).await;
     assert_eq!(list_firing(&[&ruler]), "A", "the only ruler has restarted");
 
-    bench.replace(&ruler, &rules.replace("first", "renamed"));
-    pass_seconds(60).await;
-    assert_eq!(list_firing(&[&ruler]), "A", "the recording rule has moved");
-
     has_recovered.store(true, Ordering::Relaxed);
     pass_seconds(30).await;
     assert_eq!(list_firing(&[&ruler]), "");
     stop(second).await;
+}
+
+/// Returns for each of some seconds whether something is on. It is on for at most `longest` seconds in a row.
+fn generate_spells(random: &mut RandomNumbers, seconds: usize, longest: usize) -> Vec<bool> {
+    let mut spells = Vec::new();
+    while spells.len() < seconds {
+        spells.extend(vec![false; 1 + random.below(5)]);
+        spells.extend(vec![true; 1 + random.below(longest)]);
+    }
+    spells.truncate(seconds);
+    spells
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alert_whose_recorded_input_is_never_missing_behaves_as_in_prometheus() {
+    const SECONDS: usize = 120;
+    let rules = "groups: [{name: slow, rules: [{record: ratio, expr: blocks}]}, \
+                 {name: second, rules: [{record: burn, expr: ratio}]}, \
+                 {name: pages, rules: [{alert: A, expr: burn}]}]";
+    let mut bench = RulerBench::new(rules).await;
+    bench.alerts.times.lookback_ms = 20_000;
+    let mut random = RandomNumbers::new(choose_seed(1));
+    let timeouts = generate_spells(&mut random, SECONDS, 12);
+    let incidents = generate_spells(&mut random, SECONDS, 8);
+    let start_ms = now_ms();
+    let is_on = move |spells: &[bool], time_ms: i64| {
+        spells.get(((time_ms - start_ms) / 1000) as usize).is_some_and(|is_on| *is_on)
+    };
+    let burning_ms = Arc::new(Mutex::new(Vec::new()));
+    let noted_ms = Arc::clone(&burning_ms);
+    bench
+        .add_querier("q", move |query, time_ms| match query {
+            "blocks" if is_on(&timeouts, time_ms) => Err(status(ErrorKind::Timeout, "too slow")),
+            "burn" if !is_on(&incidents, time_ms) => Ok(Vec::new()),
+            _ => {
+                noted_ms.lock().extend((query == "burn").then_some(time_ms));
+                Ok(vec![(set(&[]), 1.0)])
+            }
+        })
+        .await;
+    bench.raise_level().await;
+    let (context, _ruler) = bench.start("r").await;
+    pass_seconds(SECONDS as u64 + 2).await;
+    let alert = set(&[("__name__", "ALERTS"), ("alertname", "A"), ("alertstate", "firing")]);
+    let firing_ms = bench.list_times(&alert.to_string());
+    assert!(!firing_ms.is_empty());
+    assert_eq!(firing_ms, *burning_ms.lock());
+    stop(context).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -53,8 +53,6 @@ pub(crate) struct GapEffect {
     pub(crate) start_ms: TimestampMs,
     /// For how long after the new result a firing alert is held.
     pub(crate) hold_ms: i64,
-    /// For how long after the new result an earlier hold goes on at least, however long its series has been absent.
-    pub(crate) prolonged_ms: i64,
     /// Whether only one evaluation failed. A series that is back right after it shows that nothing is missing.
     pub(crate) is_brief: bool,
     /// The time that does not count towards `for`.
@@ -88,16 +86,9 @@ pub(crate) fn classify(
     let unread = unread_since_ms.map(|since_ms| TimeRange::new(since_ms, results.end));
     let gaps = [without_samples, without_recordings, long, unread];
     let gap_ms = measure_longest_ms(&gaps);
-    let hold_ms = settling_ms(gap_ms, &options.ranges_ms, times.lookback_ms);
-    // A failure may be older than it seems, since a restart or an edit forgets its start. So it prolongs every hold, but
-    // only by its own length: brief failures then cannot keep an ended alert firing.
-    let failing_ms = measure_longest_ms(&[without_recordings]).min(hold_ms);
-    // After a restart, no failure is known until its recording rule has failed again.
-    let unknown_ms = if is_taken_over && without_samples.is_some() { times.lookback_ms } else { 0 };
     Gap::Tolerated(GapEffect {
         start_ms: gaps.iter().flatten().map(|gap| gap.start).min().unwrap_or(results.end),
-        hold_ms,
-        prolonged_ms: failing_ms.max(unknown_ms),
+        hold_ms: settling_ms(gap_ms, &options.ranges_ms, times.lookback_ms),
         is_brief: without_samples.or(without_recordings).is_none() && gap_ms <= options.interval_ms,
         unwatched_ms,
         is_long: long.is_some(),

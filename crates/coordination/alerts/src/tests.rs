@@ -2,5 +2,6 @@
 
 mod commits;
 mod evaluations;
+mod generated_gaps;
 mod holds;
 mod support;

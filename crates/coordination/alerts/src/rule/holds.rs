@@ -1,10 +1,10 @@
 //! Applies a [`Gap`] to a rule's alerts.
 //!
 //! A firing alert is *held* after a gap: for a while it does not resolve when its series is absent. A hold is not renewed for an alert
-//! whose series was absent before the new gap. It is only prolonged, while a recording rule fails or may still fail. No hold lasts
-//! longer than the outage tolerance. Pending alerts are not held, or spikes would add up to a rule's `for`.
+//! whose series was absent before the new gap, and ends once that series has been absent for the outage tolerance. Pending alerts are
+//! not held, or spikes would add up to a rule's `for`.
 //!
-//! A result that lacks an alert's cluster is no result for that alert. It stays as it is, as if the query had failed.
+//! A result that lacks an alert's cluster is no result for that alert. It stays as it is for any time, as if the query had failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -170,13 +170,10 @@ impl NewResult<'_> {
         gap: Gap,
     ) -> Option<AlertHold> {
         let eval_ms = self.between.end;
-        if let Gap::Tolerated(effect) = gap {
-            if until_ms.is_some() && absent_since_ms.is_some() {
-                until_ms = until_ms.max(Some(eval_ms.saturating_add(effect.prolonged_ms)));
-            }
-            if absent_since_ms.map_or(!effect.is_brief, |since_ms| since_ms > effect.start_ms) {
-                until_ms = until_ms.max(Some(eval_ms.saturating_add(effect.hold_ms)));
-            }
+        if let Gap::Tolerated(effect) = gap
+            && absent_since_ms.map_or(!effect.is_brief, |since_ms| since_ms > effect.start_ms)
+        {
+            until_ms = until_ms.max(Some(eval_ms.saturating_add(effect.hold_ms)));
         }
         if let Some(since_ms) = absent_since_ms {
             until_ms = until_ms.min(Some(since_ms.saturating_add(self.times.outage_tolerance_ms)));

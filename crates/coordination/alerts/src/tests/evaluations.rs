@@ -27,7 +27,7 @@ fn alerts_come_and_go() {
         ("no hold is renewed for an alert that was absent", (0, 0), "xee__ee___", "FFFFFFFFRR"),
         ("it is for one that was back", (0, 0), "xee_xee______", "FFFFFFFFFFFFR"),
         ("a failing recording rule holds, until a lookback later", (0, 0), "xrrrrrrr_____", "FFFFFFFFFFFFR"),
-        ("also if its start was forgotten", (0, 0), "xrr_rrrrrr_____", "FFFFFFFFFFFFFFR"),
+        ("a later failure does not prolong that", (0, 0), "xrr_rrrrrr", "FFFFFFFRRR"),
         ("brief failures keep no ended alert", (0, 0), "xr__r__r__", "FFFFFFRRRR"),
         ("it holds nothing that is pending", (2, 0), "xxrxxx", "pp.ppF"),
         ("an absent cluster is like a failed query", (0, 0), "xccccccc______", "FFFFFFFFFFFFFR"),

@@ -131,29 +131,6 @@ fn a_successor_holds_alerts_through_a_gap_that_changed_none() {
 }
 
 #[test]
-fn a_hold_outlasts_restarts_until_its_recording_rule_has_failed_again() {
-    let settings = options(0, 0);
-    let mut state = AlertingState::default();
-    let mut ruler = TestRuler::take(&mut state, 1);
-    ruler.step(&mut state, vec![found("a", 1.0)], 0, &settings);
-    ruler.loaded.note_failed_recording(TimeRange::from_ms(0, MINUTE));
-    ruler.step(&mut state, Vec::new(), MINUTE, &settings);
-    // Each ruler runs for three minutes, and stops before the recording rule has timed out.
-    for minute in 2..14 {
-        let at_ms = minute * MINUTE;
-        if minute % 3 == 2 {
-            ruler = TestRuler::take(&mut state, minute as u64);
-            ruler.loaded.note_takeover();
-            ruler.loaded.note_gap(TimeRange::from_ms(at_ms - 2_000, at_ms - 1_000));
-        }
-        assert_eq!(ruler.step(&mut state, Vec::new(), at_ms, &settings).0.len(), 1, "minute {minute}");
-    }
-    let firing =
-        [14, 15, 16].map(|minute| ruler.step(&mut state, Vec::new(), minute * MINUTE, &settings).0.len());
-    assert_eq!(firing, [1, 1, 0], "a lookback after the last restart");
-}
-
-#[test]
 fn a_successor_holds_only_the_alerts_that_fired_before_the_gap() {
     let settings = options(0, 0);
     let mut state = AlertingState::default();

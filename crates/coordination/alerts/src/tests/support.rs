@@ -111,6 +111,14 @@ impl TestRuler {
         Self { loaded, right, rule }
     }
 
+    /// Commits the last evaluation, and lets a ruler with a later epoch take the group over.
+    pub(super) fn hand_over(&mut self, state: &mut AlertingState, epoch: u64) {
+        let rules = Vec::from_iter(self.loaded.last_evaluation(self.rule));
+        assert_eq!(state.apply(AlertCommand::Change { right: self.right.clone(), rules }), Ok(()));
+        *self = Self::take(state, epoch);
+        self.loaded.note_takeover();
+    }
+
     /// Evaluates, commits through the encoding, and returns what is stored and when each alert that is sent began.
     pub(super) fn step(
         &mut self,
