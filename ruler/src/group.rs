@@ -105,6 +105,7 @@ impl GroupEvaluator {
         self.inherited.clear();
         self.rules_to_look_up = (0..self.group.rules.len()).collect();
         drop(self.alerts.leave());
+        self.metrics.held_alerts.set(0);
         self.status.forget_alerts();
     }
 
@@ -121,6 +122,7 @@ impl GroupEvaluator {
 
     /// Returns the state for the group's next worker.
     pub(crate) fn leave(&mut self) -> WorkerState {
+        self.metrics.held_alerts.set(0);
         let inherited = std::mem::take(&mut self.inherited);
         let series = self.open_series.iter_mut().flat_map(OpenSeries::take_all).chain(inherited).collect();
         WorkerState { series, alerts: self.alerts.leave(), progress: self.former_progress }
@@ -217,6 +219,7 @@ impl GroupEvaluator {
         let took = began.elapsed();
         self.status.note_group(began_ms, took);
         self.metrics.samples.set(totals.samples as i64);
+        self.metrics.held_alerts.set(self.status.count_held_alerts() as i64);
         self.metrics.last_evaluation.set(began_ms.seconds());
         self.metrics.last_duration.set(took.as_secs_f64());
         self.metrics.group_durations.observe(took.as_secs_f64());

@@ -50,6 +50,8 @@ service::metrics! {
         recordings_abandoned: Family<GroupLabel, Counter> = "norn_ruler_recordings_abandoned",
         /// Rules of a group that name a metric without any series, or whose last evaluation had a warning
         blind_rules: Family<GroupLabel, Gauge> = "norn_ruler_blind_rules",
+        /// Alerts of a group that fire only because their input was missing
+        held_alerts: Family<GroupLabel, Gauge> = "norn_ruler_held_alerts",
         /// The duration for a rule to execute.
         rule_durations: Histogram = "prometheus_rule_evaluation_duration_seconds" => Histogram::new(DURATION_BUCKETS),
         /// The duration of rule group evaluations.
@@ -92,6 +94,7 @@ pub(crate) struct GroupMetrics {
     pub(crate) last_evaluation: Seconds,
     pub(crate) last_duration: Seconds,
     pub(crate) samples: Gauge,
+    pub(crate) held_alerts: Gauge,
     /// How many groups this process holds; shared by all.
     pub(crate) held: Gauge,
     pub(crate) rule_durations: Histogram,
@@ -132,7 +135,7 @@ impl RulerMetrics {
         for seconds in [&self.last_evaluation, &self.last_duration, &self.interval] {
             seconds.remove(&label);
         }
-        for sizes in [&self.rules, &self.samples, &self.blind_rules] {
+        for sizes in [&self.rules, &self.samples, &self.blind_rules, &self.held_alerts] {
             sizes.remove(&label);
         }
     }
@@ -150,6 +153,7 @@ impl RulerMetrics {
             last_evaluation: self.last_evaluation.get_or_create(&label).clone(),
             last_duration: self.last_duration.get_or_create(&label).clone(),
             samples: self.samples.get_or_create(&label).clone(),
+            held_alerts: self.held_alerts.get_or_create(&label).clone(),
             held: self.held.clone(),
             rule_durations: self.rule_durations.clone(),
             group_durations: self.group_durations.clone(),

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use alerts::{AlertState, RuleAlert};
+use alerts::{AlertHold, AlertState, RuleAlert};
 use config::rules::{PartialResponse, RuleConfig, RuleScope};
-use model::LabelSet;
+use model::{LabelSet, TimestampMs};
 use proto::error::memory_short;
 use proto::rules::rules_server::Rules;
 use proto::rules::{
@@ -111,7 +111,10 @@ fn group_to_wire(group: GroupStatus, external_url: &str, request: &GroupsRequest
 
 fn rule_to_wire(status: RuleStatus, request: &GroupsRequest) -> WireRule {
     let state = status.state().to_owned();
+    let last_hold = status.list_holds().max_by_key(|hold| hold.latest_end_ms.unwrap_or(TimestampMs::MAX));
     let reported = WireRule {
+        last_hold: last_hold.map(hold_to_wire),
+        held_alerts: status.list_holds().count() as u64,
         query: status.query,
         health: status.health.as_str().to_owned(),
         last_error: status.last_error,
@@ -168,5 +171,13 @@ fn alert_to_wire((labels, alert): &(LabelSet, RuleAlert)) -> WireAlert {
         active_at_ms: alert.stage.active_at_ms.0,
         kept_since_ms: alert.stage.kept_since_ms.unwrap_or_default().0,
         value: alert.value,
+        hold: alert.find_hold().map(hold_to_wire),
+    }
+}
+
+fn hold_to_wire(hold: &AlertHold) -> proto::rules::AlertHold {
+    proto::rules::AlertHold {
+        reason: hold.reason.to_owned(),
+        latest_end_ms: hold.latest_end_ms.map(|ms| ms.0),
     }
 }

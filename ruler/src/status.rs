@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alerts::{AlertState, RuleAlert};
+use alerts::{AlertHold, AlertState, RuleAlert};
 use config::rules::{RuleConfig, RuleScope};
 use model::{LabelSet, TimeRange, TimestampMs};
 use parking_lot::Mutex;
@@ -106,6 +106,10 @@ pub struct MissingResults {
 impl RuleStatus {
     fn is_blind(&self) -> bool {
         !self.warnings.is_empty() || self.missing_metrics.as_ref().is_some_and(|metrics| !metrics.is_empty())
+    }
+
+    pub(crate) fn list_holds(&self) -> impl Iterator<Item = &AlertHold> {
+        self.alerts.iter().filter_map(|(_, alert)| alert.find_hold())
     }
 
     /// Returns Prometheus's name for the highest state of an alerting rule's alerts.
@@ -294,6 +298,10 @@ impl SharedStatus {
         let rule = &mut self.0.lock().status.rules[index];
         rule.alerts = alerts;
         rule.unloaded = unloaded;
+    }
+
+    pub(crate) fn count_held_alerts(&self) -> usize {
+        self.0.lock().status.rules.iter().flat_map(RuleStatus::list_holds).count()
     }
 
     /// Forgets the alerts of all rules: another ruler knows them.

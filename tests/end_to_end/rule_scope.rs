@@ -337,7 +337,12 @@ async fn alerts_go_on_after_a_restart_and_beside_a_cluster_that_has_never_answer
     let eu = start_eu(dir.path(), rules, &global).await;
     wait_for(&eu, "High without us").await;
     write(&eu, "load", now_ms(), 100.0).await;
-    wait_for(&eu, "High without -,us").await;
+    let rule = wait_for(&eu, "High without -,us").await;
+    let held: Vec<&Value> =
+        rule["alerts"].as_array().expect("alerts").iter().map(|alert| &alert["held"]).collect();
+    let reason = "its cluster did not answer";
+    assert!(held.contains(&&Value::Null) && held.contains(&&serde_json::json!({"reason": reason})), "{rule}");
+    assert_eq!(rule["heldAlerts"], serde_json::json!({"count": 1, "reason": reason}));
 }
 
 /// Returns a rule's name, its health or that it goes on without `us`, and the clusters of its alerts. Those of `eu` have no such label.

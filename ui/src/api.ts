@@ -361,7 +361,15 @@ export interface Alert {
   activeAt?: string;
   /** Since when it fires only because of the rule's keep_firing_for. */
   keepFiringSince?: string;
+  held?: AlertHold;
   value: string;
+}
+
+/** Why an alert fires although its rule's result lacks it. */
+export interface AlertHold {
+  reason: string;
+  /** Its latest end; absent while the alert waits for its cluster. */
+  until?: string;
 }
 
 export interface Rule {
@@ -383,6 +391,8 @@ export interface Rule {
   alerts?: Alert[];
   /** Those beyond `alert_limit`. */
   omittedAlerts?: { firing: number; pending: number };
+  /** With the hold that may end last. */
+  heldAlerts?: AlertHold & { count: number };
 }
 
 /** The cluster that evaluates a rule group. */

@@ -108,6 +108,7 @@ fn to_rule(notice: &AlertNotice) -> Rule {
         firing: true,
         active_at_ms: notice.starts_at_ms.0,
         kept_since_ms: 0,
+        hold: None,
         value: 1.0,
     };
     Rule {

@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::{
-    ActiveAlert, AlertList, Alertmanagers, BlindSpots, GroupCluster, GroupScope, MissingResults,
-    OmittedAlerts, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
+    ActiveAlert, AlertHold, AlertList, Alertmanagers, BlindSpots, GroupCluster, GroupScope, HeldAlerts,
+    MissingResults, OmittedAlerts, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
 };
 use async_trait::async_trait;
 use cluster::{ClusterMember, ControlState, MemberRole};
@@ -198,6 +198,9 @@ fn rule_from_wire(rule: wire::Rule, alerts: AlertList) -> Rule {
     Rule {
         kind,
         omitted_alerts: OmittedAlerts { firing: rule.omitted_firing, pending: rule.omitted_pending },
+        held_alerts: rule
+            .last_hold
+            .map(|last| HeldAlerts { count: rule.held_alerts, last: hold_from_wire(last) }),
         name: rule.name,
         query: rule.query,
         labels: rule.labels.into_iter().collect(),
@@ -221,6 +224,11 @@ fn alert_from_wire(alert: wire::Alert) -> Option<ActiveAlert> {
         state: if alert.firing { "firing" } else { "pending" },
         active_at_ms: TimestampMs(alert.active_at_ms),
         kept_since_ms: Some(alert.kept_since_ms).filter(|ms| *ms != 0).map(TimestampMs),
+        hold: alert.hold.map(hold_from_wire),
         value: alert.value,
     })
+}
+
+fn hold_from_wire(hold: wire::AlertHold) -> AlertHold {
+    AlertHold { reason: hold.reason, latest_end_ms: hold.latest_end_ms.map(TimestampMs) }
 }

@@ -134,10 +134,16 @@ async fn a_failing_recording_rule_holds_alerts_through_a_restart() {
     let (second, ruler) = bench.start("r1").await;
     pass_seconds(60).await;
     assert_eq!(list_firing(&[&ruler]), "A", "the only ruler has restarted");
+    let read_gauge = |name: &str| -> i64 {
+        let metrics = second.metrics().encode();
+        let lines = metrics.lines().filter(|line| line.starts_with(name));
+        lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<i64>().ok()).sum()
+    };
+    assert_eq!([read_gauge("norn_ruler_held_alerts"), read_gauge("norn_ruler_blind_rules")], [1, 0]);
 
     has_recovered.store(true, Ordering::Relaxed);
     pass_seconds(30).await;
-    assert_eq!(list_firing(&[&ruler]), "");
+    assert_eq!((list_firing(&[&ruler]).as_str(), read_gauge("norn_ruler_held_alerts")), ("", 0));
     stop(second).await;
 }
 

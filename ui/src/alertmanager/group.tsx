@@ -7,6 +7,7 @@ import { isAlarm, RunbookLink } from '../alarms';
 import { LinkThere } from '../clusters/elsewhere';
 import { ago, count, duration } from '../format';
 import { type Column, DataTable, LabelList, Long, Pill } from '../parts';
+import { HeldAlert } from '../rules/held';
 import { silenceLink } from './api';
 import type { Knowledge } from './knowledge';
 import { Notified } from './notified';
@@ -71,6 +72,7 @@ const COLUMNS: Column<Triaged>[] = [
       <>
         <Pill tone={alert.state === 'firing' ? 'bad' : 'warn'}>{alert.state}</Pill>
         {alert.keepFiringSince && <div className="aside">kept firing; the condition ended {ago(alert.keepFiringSince)}</div>}
+        <HeldAlert hold={alert.held} />
       </>
     ),
     sort: (alert) => alert.rank,

@@ -2,6 +2,7 @@
 
 import type { Rule } from '../api';
 import { Pill } from '../parts';
+import { HeldAlerts } from './held';
 
 const STATES: Record<string, 'good' | 'warn' | 'bad'> = { inactive: 'good', pending: 'warn', firing: 'bad' };
 
@@ -36,6 +37,7 @@ export function Problems({ of }: { of: Rule }) {
       {[...new Set([...missing, ...(of.warnings ?? [])])].map((text) => (
         <div key={text} className="mono" style={{ color: 'var(--warn)' }}>{text}</div>
       ))}
+      <HeldAlerts of={of} />
     </>
   );
 }

@@ -45,7 +45,7 @@ function Healths({ row }: { row: Namesake[] }) {
 
 /** Lists the clusters that say the same on one line. Each links to its own rule. */
 function Clusters({ row }: { row: Namesake[] }) {
-  const lines = groupBy(row, ({ rule }) => JSON.stringify([rule.health, rule.state, rule.lastError, rule.missingMetrics, rule.warnings]));
+  const lines = groupBy(row, ({ rule }) => JSON.stringify([rule.health, rule.state, rule.lastError, rule.missingMetrics, rule.warnings, rule.heldAlerts]));
   return lines.toSorted((a, b) => rankRow(a) - rankRow(b)).map((line) => {
     const { id, rule } = line[0]!;
     return (

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use model::varint::{ByteCursor, ReadError, push_bytes, push_signed, push_unsigned};
 use model::{LabelSet, TimestampMs};
 
+use crate::AlertHold;
+
 /// Texts for notifications, by name. A text may be empty.
 pub type AlertAnnotations = Arc<BTreeMap<String, String>>;
 
@@ -104,6 +106,8 @@ pub struct RuleAlert {
     pub annotations: AlertAnnotations,
     /// When it was last given to the senders; `None` when this process has not done that.
     pub sent_at_ms: Option<TimestampMs>,
+    /// Set if it stays when its series is absent. Boxed, since few alerts have one.
+    pub(crate) hold: Option<Box<AlertHold>>,
 }
 
 impl RuleAlert {
@@ -152,7 +156,7 @@ impl RuleAlert {
             annotations.insert(name.to_owned(), cursor.text()?.to_owned());
         }
         cursor.finish()?;
-        Ok(Self { stage, value, annotations: Arc::new(annotations), sent_at_ms: None })
+        Ok(Self { stage, value, annotations: Arc::new(annotations), sent_at_ms: None, hold: None })
     }
 }
 
@@ -173,7 +177,13 @@ mod tests {
             resolved_at_ms: Some(TimestampMs(-1)),
             ..AlertStage::begun(TimestampMs(1))
         };
-        RuleAlert { stage, value: 1.5, annotations: Arc::new(annotations.into()), sent_at_ms: None }
+        RuleAlert {
+            stage,
+            value: 1.5,
+            annotations: Arc::new(annotations.into()),
+            sent_at_ms: None,
+            hold: None,
+        }
     }
 
     #[test]

@@ -303,8 +303,13 @@ mod tests {
 
     fn put(name: &str) -> (LabelSet, Arc<[u8]>) {
         let stage = AlertStage::begun(TimestampMs(1));
-        let alert =
-            RuleAlert { stage, value: 0.0, annotations: AlertAnnotations::default(), sent_at_ms: None };
+        let alert = RuleAlert {
+            stage,
+            value: 0.0,
+            annotations: AlertAnnotations::default(),
+            sent_at_ms: None,
+            hold: None,
+        };
         (LabelSet::from_pairs([("a", name)]), alert.encode().into())
     }
 

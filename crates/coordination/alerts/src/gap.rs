@@ -49,6 +49,8 @@ pub(crate) enum Gap {
 /// What a gap does to the alerts from before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GapEffect {
+    /// See [`crate::AlertHold::reason`].
+    pub(crate) reason: &'static str,
     /// An alert whose series was already absent at this time has not ended because of the gap.
     pub(crate) start_ms: TimestampMs,
     /// For how long after the new result a firing alert is held.
@@ -87,6 +89,11 @@ pub(crate) fn classify(
     let gaps = [without_samples, without_recordings, long, unread];
     let gap_ms = measure_longest_ms(&gaps);
     Gap::Tolerated(GapEffect {
+        reason: match (without_recordings, unread) {
+            (Some(_), _) => "a recording rule that it reads had no results",
+            (None, Some(_)) => "its data was unavailable",
+            (None, None) => "no samples were stored, or no ruler ran",
+        },
         start_ms: gaps.iter().flatten().map(|gap| gap.start).min().unwrap_or(results.end),
         hold_ms: settling_ms(gap_ms, &options.ranges_ms, times.lookback_ms),
         is_brief: without_samples.or(without_recordings).is_none() && gap_ms <= options.interval_ms,

@@ -27,5 +27,7 @@ pub use command::{
     AlertCommand, AlertFormatError, COMMAND_BYTES_MAX, GroupRight, RuleChange, RuleId, VERSION,
 };
 pub use progress::{ProgressKind, RecordingProgress};
-pub use rule::{AlertNotice, AlertTimes, FoundAlert, ReadClusters, RuleAlerts, RuleError, RuleOptions};
+pub use rule::{
+    AlertHold, AlertNotice, AlertTimes, FoundAlert, ReadClusters, RuleAlerts, RuleError, RuleOptions,
+};
 pub use state::{AlertStateError, AlertingState, GroupAlertState, RuleAlertState};

@@ -17,8 +17,8 @@ use model::labels::METRIC_NAME;
 use model::varint::ByteCursor;
 use model::{LabelSet, TimestampMs};
 
-pub use self::holds::ReadClusters;
-use self::holds::{AlertHold, load_holds};
+use self::holds::load_hold;
+pub use self::holds::{AlertHold, ReadClusters};
 use crate::alert::{AlertAnnotations, AlertStage, AlertState, RuleAlert};
 use crate::gap::GapEvidence;
 use crate::state::RuleAlertState;
@@ -124,9 +124,7 @@ pub struct RuleAlerts {
     evidence: GapEvidence,
     /// The clusters that the next result covers; `None` for all.
     read_clusters: Option<ReadClusters>,
-    /// The alerts that stay although their series may be absent.
-    holds: BTreeMap<LabelSet, AlertHold>,
-    /// Whether the alert state has yet to learn of one of them.
+    /// Whether the alert state has yet to learn of a hold.
     has_uncommitted_hold: bool,
     committed: BTreeMap<LabelSet, CommittedAlert>,
     /// For each alert, how many changes with it were sent and got no response. The alert state may have the alert as in
@@ -156,15 +154,14 @@ impl RuleAlerts {
     pub fn from_state(state: &RuleAlertState) -> Self {
         let alert = |(labels, bytes): (&LabelSet, &Arc<[u8]>)| {
             let alert = RuleAlert::decode(bytes).expect("the book holds only alerts that were decoded once");
-            (labels.clone(), alert)
+            (labels.clone(), RuleAlert { hold: load_hold(state, &alert.stage), ..alert })
         };
         let alerts: BTreeMap<_, _> = state.alerts.iter().map(alert).collect();
         let committed =
             alerts.iter().map(|(labels, alert)| (labels.clone(), CommittedAlert::from(alert))).collect();
         let evaluated_ms = Some(state.evaluated_ms);
         let source = Arc::clone(&state.source);
-        let holds = load_holds(state, &alerts);
-        Self { alerts, evaluated_ms, holds, committed, source, ..Self::default() }
+        Self { alerts, evaluated_ms, committed, source, ..Self::default() }
     }
 
     /// Applies the result of the rule's query at an evaluation.
@@ -184,7 +181,7 @@ impl RuleAlerts {
         let keeps_resolved = self.alerts.len() <= options.alerts_max();
         self.alerts.retain(|labels, alert| {
             present.contains_key(labels)
-                || self.holds.contains_key(labels)
+                || alert.hold.is_some()
                 || ((keeps_resolved || alert.stage.state() != AlertState::Resolved)
                     && continues_absent(&mut alert.stage, eval_ms, options))
         });
@@ -222,7 +219,8 @@ impl RuleAlerts {
     ) -> Result<(), RuleError> {
         for (labels, found) in present {
             let FoundAlert { annotations, value, .. } = found;
-            let new = RuleAlert { stage: AlertStage::begun(eval_ms), value, annotations, sent_at_ms: None };
+            let stage = AlertStage::begun(eval_ms);
+            let new = RuleAlert { stage, value, annotations, sent_at_ms: None, hold: None };
             let alert = match self.alerts.entry(labels) {
                 Entry::Occupied(mut known) if known.get().stage.state() == AlertState::Resolved => {
                     known.insert(new);

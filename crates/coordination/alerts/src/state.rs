@@ -329,8 +329,13 @@ mod tests {
     fn change(rule: &str, at_ms: i64, put: std::ops::Range<usize>, removed: &[usize]) -> RuleChange {
         let labels = |number: usize| LabelSet::from_pairs([("i", number.to_string())]);
         let stage = AlertStage::begun(TimestampMs(at_ms));
-        let alert =
-            RuleAlert { stage, value: 0.0, annotations: AlertAnnotations::default(), sent_at_ms: None };
+        let alert = RuleAlert {
+            stage,
+            value: 0.0,
+            annotations: AlertAnnotations::default(),
+            sent_at_ms: None,
+            hold: None,
+        };
         let alert: Arc<[u8]> = alert.encode().into();
         RuleChange {
             rule: RuleId::new(rule, [], 0),

@@ -66,14 +66,14 @@ pub use queries::{ActiveQuery, BlockList, Queries, QueryAdmission, QueryContext,
 pub use query_api::QueryApi;
 pub use routes::query_routes;
 pub use sources::{
-    ActiveAlert, ActiveTarget, Admin, AlertList, Alertmanagers, AsCluster, BlindSpots, BlockStatus,
-    BlocksPage, ClusterSource, ClusterStatus, Completeness, DeleteStatus, DisplayedConfig, DroppedTarget,
-    GroupCluster, GroupScope, HaPairStatus, IngesterHealth, JobStatus, LimitedValue, ListBlocks,
-    MemberStatus, MissingResults, OmittedAlerts, OtherCluster, ProcessStatus, QueryLimits, QueryObserver,
-    QueryReport, QueryRequest, RaftStatus, ReadCluster, ReadScope, ReceiverStatus, RelabelRule, RelabelStep,
-    ReplicaStatus, RetentionStatus, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource, SeriesLimits,
-    ShardStatus, Steps, TargetFilter, TargetMetadata, Targets, TargetsMetadata, TargetsSource,
-    UnappliedSetting, UsageSource, ViewSource, own_rules, own_targets,
+    ActiveAlert, ActiveTarget, Admin, AlertHold, AlertList, Alertmanagers, AsCluster, BlindSpots,
+    BlockStatus, BlocksPage, ClusterSource, ClusterStatus, Completeness, DeleteStatus, DisplayedConfig,
+    DroppedTarget, GroupCluster, GroupScope, HaPairStatus, HeldAlerts, IngesterHealth, JobStatus,
+    LimitedValue, ListBlocks, MemberStatus, MissingResults, OmittedAlerts, OtherCluster, ProcessStatus,
+    QueryLimits, QueryObserver, QueryReport, QueryRequest, RaftStatus, ReadCluster, ReadScope,
+    ReceiverStatus, RelabelRule, RelabelStep, ReplicaStatus, RetentionStatus, Rule, RuleGroup, RuleGroups,
+    RuleKind, RulesSource, SeriesLimits, ShardStatus, Steps, TargetFilter, TargetMetadata, Targets,
+    TargetsMetadata, TargetsSource, UnappliedSetting, UsageSource, ViewSource, own_rules, own_targets,
 };
 
 /// The warning that says that a `limit` cut a result; ports that cut results use the same text.

@@ -249,6 +249,10 @@ async fn write_rule(json: &mut JsonWriter, rule: &Rule) {
         json.key(1, "omittedAlerts");
         json.serialize(&rule.omitted_alerts);
     }
+    if let Some(held) = &rule.held_alerts {
+        json.key(1, "heldAlerts");
+        json.serialize(held);
+    }
     json.raw("}");
     json.send_if_full().await;
 }

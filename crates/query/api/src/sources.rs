@@ -21,8 +21,8 @@ pub use queries::{
     ViewSource,
 };
 pub use rules::{
-    ActiveAlert, AlertList, Alertmanagers, BlindSpots, GroupCluster, GroupScope, MissingResults,
-    OmittedAlerts, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
+    ActiveAlert, AlertHold, AlertList, Alertmanagers, BlindSpots, GroupCluster, GroupScope, HeldAlerts,
+    MissingResults, OmittedAlerts, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
 };
 pub(crate) use scoped::own_metadata;
 pub use scoped::{own_rules, own_targets};

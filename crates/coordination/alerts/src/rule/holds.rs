@@ -26,7 +26,11 @@ pub struct ReadClusters {
 
 /// Why an alert may stay although its series is absent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct AlertHold {
+pub struct AlertHold {
+    /// What was missing, in words for users.
+    pub reason: &'static str,
+    /// When it ends at the latest, by the gaps that are known; `None` while it waits for the alert's cluster.
+    pub latest_end_ms: Option<TimestampMs>,
     /// The first evaluation at which it is no longer held.
     until_ms: Option<TimestampMs>,
     /// The first of the latest results without its series.
@@ -42,6 +46,14 @@ struct NewResult<'a> {
     between: TimeRange,
     options: &'a RuleOptions,
     times: &'a AlertTimes,
+}
+
+impl RuleAlert {
+    /// Returns the hold of an alert that fires only because of it.
+    pub fn find_hold(&self) -> Option<&AlertHold> {
+        let hold = self.hold.as_deref().filter(|_| self.stage.state() == AlertState::Firing)?;
+        hold.absent_since_ms.or(hold.read_ms).map(|_| hold)
+    }
 }
 
 impl RuleAlerts {
@@ -75,7 +87,7 @@ impl RuleAlerts {
         self.read_clusters = clusters;
     }
 
-    /// Applies what was noted since the last result. Afterwards, `holds` has exactly the alerts that stay without their series.
+    /// Applies what was noted since the last result. Afterwards, exactly the alerts that stay without their series have a hold.
     pub(super) fn apply_gap(
         &mut self,
         present: &BTreeMap<LabelSet, FoundAlert>,
@@ -85,20 +97,22 @@ impl RuleAlerts {
     ) {
         let evidence = std::mem::take(&mut self.evidence);
         let read_clusters = self.read_clusters.take();
-        let mut former_holds = std::mem::take(&mut self.holds);
         let between = TimeRange::new(self.evaluated_ms.unwrap_or(eval_ms), eval_ms);
         let result = NewResult { evidence, between, options, times };
-        self.alerts.retain(|labels, RuleAlert { stage, .. }| {
+        self.alerts.retain(|labels, RuleAlert { stage, hold, .. }| {
             if stage.state() == AlertState::Resolved {
                 return true;
             }
-            let former = former_holds.remove(labels).unwrap_or_default();
+            let former = hold.take().map_or_else(AlertHold::default, |hold| *hold);
             let is_present = present.contains_key(labels);
             let is_read = is_present
                 || read_clusters.as_ref().is_none_or(|read| read.values.contains(labels.get(&read.label)));
             let last_read_ms = former.read_ms.unwrap_or(between.start);
-            let hold = match result.classify_for(former) {
-                _ if !is_read => Some(AlertHold { read_ms: Some(last_read_ms), ..former }),
+            let new = match result.classify_for(former) {
+                _ if !is_read => {
+                    let reason = "its cluster did not answer";
+                    Some(AlertHold { reason, latest_end_ms: None, read_ms: Some(last_read_ms), ..former })
+                }
                 Gap::BeyondTolerance => return outlasts_tolerance(stage, last_read_ms, options),
                 gap if stage.state() == AlertState::Pending => {
                     result.postpone(stage, gap);
@@ -106,13 +120,11 @@ impl RuleAlerts {
                 }
                 gap => {
                     let absent_since_ms = former.absent_since_ms.or(stage.kept_since_ms).unwrap_or(eval_ms);
-                    result.extend_hold(former.until_ms, (!is_present).then_some(absent_since_ms), gap)
+                    result.extend_hold(former, (!is_present).then_some(absent_since_ms), gap)
                 }
             };
-            if let Some(hold) = hold {
-                self.has_uncommitted_hold |= hold.until_ms > former.until_ms;
-                self.holds.insert(labels.clone(), hold);
-            }
+            self.has_uncommitted_hold |= new.is_some_and(|new| new.until_ms > former.until_ms);
+            *hold = new.map(Box::new);
             true
         });
     }
@@ -120,35 +132,24 @@ impl RuleAlerts {
     /// Returns when the last hold ends, and when the newest of the held alerts began to fire. The alert state stores
     /// only these two times, and not each hold.
     pub(super) fn summarize_holds(&self) -> (TimestampMs, Option<TimestampMs>) {
-        let mut summary = (TimestampMs::ZERO, None);
-        for (labels, hold) in &self.holds {
-            if let (Some(until_ms), Some(alert)) = (hold.until_ms, self.alerts.get(labels)) {
-                summary = (summary.0.max(until_ms), summary.1.max(alert.stage.fired_at_ms));
-            }
-        }
-        summary
+        let holds =
+            self.alerts.values().filter_map(|alert| Some((alert.hold.as_ref()?.until_ms?, alert.stage)));
+        holds.fold((TimestampMs::ZERO, None), |(end_ms, fired_ms), (until_ms, stage)| {
+            (end_ms.max(until_ms), fired_ms.max(stage.fired_at_ms))
+        })
     }
 }
 
-/// Rebuilds the holds from their summary in the alert state. In doubt, an alert is held.
-pub(super) fn load_holds(
-    state: &RuleAlertState,
-    alerts: &BTreeMap<LabelSet, RuleAlert>,
-) -> BTreeMap<LabelSet, AlertHold> {
+/// Rebuilds an alert's hold from the summary in the alert state. In doubt, it is held.
+pub(super) fn load_hold(state: &RuleAlertState, stage: &AlertStage) -> Option<Box<AlertHold>> {
     // Below cluster level 8 the state does not say which alerts are held, so all that were firing at the last
     // evaluation count as held.
     let fired_by_ms = state.before_gap_ms.unwrap_or(state.evaluated_ms);
-    let is_held = |stage: &AlertStage| {
-        state.evaluated_ms < state.settled_ms
-            && stage.state() == AlertState::Firing
-            && stage.fired_at_ms <= Some(fired_by_ms)
-    };
-    let hold = AlertHold { until_ms: Some(state.settled_ms), ..AlertHold::default() };
-    alerts
-        .iter()
-        .filter(|(_, alert)| is_held(&alert.stage))
-        .map(|(labels, _)| (labels.clone(), hold))
-        .collect()
+    let is_held = state.evaluated_ms < state.settled_ms
+        && stage.state() == AlertState::Firing
+        && stage.fired_at_ms <= Some(fired_by_ms);
+    let reason = "its input was missing before this ruler took the rule over";
+    is_held.then(|| Box::new(AlertHold { reason, until_ms: Some(state.settled_ms), ..AlertHold::default() }))
 }
 
 impl NewResult<'_> {
@@ -165,20 +166,28 @@ impl NewResult<'_> {
     /// Returns the hold of an alert after this result, if it has one. `absent_since_ms` is `None` if the result has its series.
     fn extend_hold(
         &self,
-        mut until_ms: Option<TimestampMs>,
+        former: AlertHold,
         absent_since_ms: Option<TimestampMs>,
         gap: Gap,
     ) -> Option<AlertHold> {
         let eval_ms = self.between.end;
+        let mut hold = AlertHold { latest_end_ms: former.until_ms, absent_since_ms, read_ms: None, ..former };
+        // In the comparisons of this function, `None` is earlier than any time.
         if let Gap::Tolerated(effect) = gap
             && absent_since_ms.map_or(!effect.is_brief, |since_ms| since_ms > effect.start_ms)
+            && former.until_ms < Some(eval_ms.saturating_add(effect.hold_ms))
         {
-            until_ms = until_ms.max(Some(eval_ms.saturating_add(effect.hold_ms)));
+            hold.reason = effect.reason;
+            hold.until_ms = Some(eval_ms.saturating_add(effect.hold_ms));
+            // The gap may go on, and renew the hold up to its limit.
+            hold.latest_end_ms = Some(TimestampMs::MAX);
         }
         if let Some(since_ms) = absent_since_ms {
-            until_ms = until_ms.min(Some(since_ms.saturating_add(self.times.outage_tolerance_ms)));
+            let limit_ms = Some(since_ms.saturating_add(self.times.outage_tolerance_ms));
+            hold.until_ms = hold.until_ms.min(limit_ms);
+            hold.latest_end_ms = hold.latest_end_ms.min(limit_ms);
         }
-        (until_ms > Some(eval_ms)).then_some(AlertHold { until_ms, absent_since_ms, read_ms: None })
+        (hold.until_ms > Some(eval_ms)).then_some(hold)
     }
 
     /// Discounts a gap from the `for` of a pending alert.

@@ -49,9 +49,6 @@ impl RuleAlerts {
         let known = self.alerts.len();
         for (labels, alert) in adopted {
             self.alerts.entry(labels.clone()).or_insert_with(|| alert.clone());
-            if let Some(hold) = former.holds.get(labels) {
-                self.holds.entry(labels.clone()).or_insert(*hold);
-            }
         }
         if self.alerts.len() > known {
             self.evaluated_ms = self.evaluated_ms.max(former.evaluated_ms);

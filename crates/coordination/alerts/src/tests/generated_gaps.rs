@@ -100,6 +100,15 @@ fn check_holds(phases: &[Phase], range_minutes: i64) -> Result<(), TestCaseError
             };
             is_firing = !ruler.step(&mut state, result, at_ms, &settings).0.is_empty();
             prop_assert_eq!(is_firing, must_fire.unwrap_or(is_firing), "minute {}, {:?}", minute, condition);
+            let hold = ruler.loaded.active().find_map(|(_, alert)| alert.find_hold().copied());
+            prop_assert_eq!(hold.is_some(), is_firing && (is_away || !is_present), "minute {}", minute);
+            if let Some(hold) = hold {
+                prop_assert!(!hold.reason.is_empty());
+                prop_assert_eq!(
+                    hold.latest_end_ms.map(|end_ms| end_ms.0 > at_ms),
+                    (!is_away).then_some(true)
+                );
+            }
         }
         start += minutes;
     }

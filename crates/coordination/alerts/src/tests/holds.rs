@@ -105,6 +105,20 @@ fn alerts_of_other_clusters_come_and_go_while_one_is_away() {
 }
 
 #[test]
+fn a_hold_ends_no_later_than_it_says() {
+    let mut loaded = RuleAlerts::default();
+    loaded.evaluate(vec![found("a", 1.0)], TimestampMs(0), &options(0, 0), &TIMES).expect("one series");
+    let ends = [1, 2, 3, 6, 7].map(|minute| {
+        if minute <= 2 {
+            loaded.note_failed_recording(TimeRange::from_ms(0, minute * MINUTE));
+        }
+        loaded.evaluate(Vec::new(), TimestampMs(minute * MINUTE), &options(0, 0), &TIMES).expect("no series");
+        loaded.active().find_map(|(_, alert)| Some(alert.find_hold()?.latest_end_ms?.0 / MINUTE))
+    });
+    assert_eq!(ends, [Some(61), Some(61), Some(7), Some(7), None]);
+}
+
+#[test]
 fn a_short_gap_between_two_evaluations_counts_once() {
     let settings = RuleOptions { ranges_ms: vec![MINUTE], ..options(0, 0) };
     let mut loaded = RuleAlerts::default();

@@ -76,6 +76,7 @@ fn rules_and_alerts_have_the_keys_of_prometheus() {
         state: "firing",
         active_at_ms: TimestampMs(1500),
         kept_since_ms: None,
+        hold: None,
         value: 5.0,
     };
     let kind = RuleKind::Alerting {

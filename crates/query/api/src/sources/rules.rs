@@ -56,9 +56,41 @@ pub struct ActiveAlert {
         skip_serializing_if = "Option::is_none"
     )]
     pub kept_since_ms: Option<TimestampMs>,
+    /// Set if it fires only because its input was missing.
+    #[serde(rename = "held", skip_serializing_if = "Option::is_none")]
+    pub hold: Option<AlertHold>,
     /// The last value of its series.
     #[serde(serialize_with = "as_json::exponential")]
     pub value: f64,
+}
+
+/// Why an alert fires although its rule's result lacks it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct AlertHold {
+    /// What was missing.
+    pub reason: String,
+    /// When it ends at the latest, ms; `None` while the alert waits for its cluster.
+    #[serde(rename = "until", serialize_with = "as_json::rfc3339", skip_serializing_if = "Option::is_none")]
+    pub latest_end_ms: Option<TimestampMs>,
+}
+
+/// The held alerts of a rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct HeldAlerts {
+    /// How many there are, also among those that are not listed.
+    pub count: u64,
+    /// The hold that may end last.
+    #[serde(flatten)]
+    pub last: AlertHold,
+}
+
+impl HeldAlerts {
+    /// Summarizes the holds of some alerts; `None` if they have none.
+    pub(crate) fn from_alerts(alerts: &[ActiveAlert]) -> Option<Self> {
+        let holds = || alerts.iter().filter_map(|alert| alert.hold.as_ref());
+        let last = holds().max_by_key(|hold| hold.latest_end_ms.unwrap_or(TimestampMs::MAX))?;
+        Some(Self { count: holds().count() as u64, last: last.clone() })
+    }
 }
 
 impl ActiveAlert {
@@ -131,6 +163,8 @@ pub struct Rule {
     pub kind: RuleKind,
     /// The alerts that `kind` does not list because of a limit.
     pub omitted_alerts: OmittedAlerts,
+    /// `None` if no alert is held.
+    pub held_alerts: Option<HeldAlerts>,
     /// The series it records, or the alert.
     pub name: String,
     /// Expression of the rule.

@@ -85,6 +85,7 @@ fn keep_own(rule: &mut Rule, caller: &Caller, wanted: AlertList) -> bool {
     let mut kept = alerts.take().unwrap_or_default();
     kept.retain(|alert| own.contains(|label| Some(alert.labels.get(label))));
     let has_alerts = !kept.is_empty();
+    rule.held_alerts = super::HeldAlerts::from_alerts(&kept);
     if !is_own {
         *state =
             if kept.iter().any(|alert| alert.state == "firing") { "firing" } else { "pending" }.to_owned();

@@ -513,6 +513,7 @@ impl RulesSource for ThreeRules {
             state: "firing",
             active_at_ms: TimestampMs(1500),
             kept_since_ms: Some(TimestampMs(2000)),
+            hold: None,
             value: 5.0,
         };
         let alerting = RuleKind::Alerting {
