@@ -78,7 +78,7 @@ impl IngesterConfig {
     /// The default of [`IngesterConfig::series_labels_bytes_max`]: fifty times the labels of a container's series.
     pub const SERIES_LABELS_BYTES_MAX: usize = 64 << 10;
     /// How long a membership lives by default.
-    pub const LEASE: Duration = Duration::from_secs(10);
+    pub const LEASE: Duration = proto::timers::LEASE;
     /// How long a replica waits for its leader by default.
     pub const ELECTION_TIMEOUT: Duration = HostConfig::ELECTION_TIMEOUT;
     /// Five minutes: a machine that restarts is back by then, and filling a replica costs more than waiting for it.

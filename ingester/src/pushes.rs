@@ -27,6 +27,7 @@ use consensus::{ConsensusError, RaftGroup};
 use control::{ControlFeed, ControlPlane};
 use intake::{Intake, OtlpReceiver, PushedGroups};
 use model::TimestampMs;
+use proto::timers::{FAILOVER_MAX, fits};
 use route_table::RouteTable;
 use service::ServiceContext;
 use session::ClusterSession;
@@ -46,6 +47,7 @@ use crate::shard::HostedShards;
 
 /// For how long a push asks again while the control group has no leader.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(8);
+const _: () = assert!(fits(&[ELECTION_WAIT_MAX], FAILOVER_MAX));
 /// The pause before it asks again.
 const ELECTION_PAUSE: Duration = Duration::from_millis(50);
 

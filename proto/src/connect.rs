@@ -33,6 +33,7 @@ use self::renewal::MemberConnections;
 use crate::guard::{CallGuard, GuardLayer, KEY};
 use crate::key::ClusterKeys;
 use crate::link::PeerConnection;
+use crate::timers;
 use crate::tls::{Acceptor, ClusterTls, Dialer};
 use crate::traced::CallEnd;
 
@@ -78,6 +79,7 @@ pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between members. With the timeout, it leaves a query time to ask another replica within ten seconds.
 const MEMBER_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(4);
+const _: () = assert!(timers::fits(&[MEMBER_KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT], timers::FAILOVER_MAX));
 /// HTTP/2 flow-control windows; the default of 64 KiB throttles streams of batches and frames.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Flow-control window of the connection, shared by its streams.

@@ -18,6 +18,7 @@ pub mod pack;
 pub mod relay;
 mod rights;
 pub mod selectors;
+pub mod timers;
 pub mod tls;
 mod traced;
 pub mod weight;

@@ -6,17 +6,13 @@ use std::time::{Duration, Instant};
 use alerts::Alarm;
 use cluster::{ControlState, MemberRole};
 use model::{NodeId, TimestampMs};
+use proto::timers::{ABSENT_ROLE_ALARM_DELAY, RULES_ALARM_DELAY};
 use session::AlarmCheck;
 
 use crate::groups::GroupWorkers;
 use crate::status::GroupProblem;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long rules may fail before an alarm is raised. With an interval of a minute and the default `group_wait`, a person knows
-/// within three minutes.
-const FAILING_ALARM_DELAY: Duration = Duration::from_secs(60);
-/// How long all scrapers may be gone before an alarm is raised.
-const SCRAPERS_ALARM_DELAY: Duration = Duration::from_secs(90);
 /// A time without membership that has surely raised the alarm about the control group. The margin is for that alarm's own check.
 const ALARMED_ABSENCE: Duration = Duration::from_millis(Alarm::OUTAGE_ALARM_DELAY_MS as u64 + 10_000);
 
@@ -44,8 +40,8 @@ impl GroupProblems {
 pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
     let session = &groups.ports.session;
     let mut stalled = session.alarm_check(Alarm::RulesNotEvaluated, Duration::ZERO);
-    let mut failing = session.alarm_check(Alarm::RulesFailing, FAILING_ALARM_DELAY);
-    let mut scrapers = session.alarm_check(Alarm::TargetsNotScraped, SCRAPERS_ALARM_DELAY);
+    let mut failing = session.alarm_check(Alarm::RulesFailing, RULES_ALARM_DELAY);
+    let mut scrapers = session.alarm_check(Alarm::TargetsNotScraped, ABSENT_ROLE_ALARM_DELAY);
     let mut had_scrapers = false;
     stalled.report_undecided();
     failing.report_undecided();

@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 use crate::peers::ask_others;
 
 /// About how long it takes to notice that the control group or a member is gone.
-const NOTICED_AFTER_MS: i64 = 8_000;
+const NOTICED_AFTER_MS: i64 = proto::timers::USABLE_LEASE.as_millis() as i64 + 1_000;
 /// If the clock advances this much between two checks, the machine was suspended. That is a gap even if no membership
 /// has lapsed.
 const SUSPENSION_MS_MIN: i64 = 300_000;

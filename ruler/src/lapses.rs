@@ -10,7 +10,7 @@ use std::time::Duration;
 use session::{ClusterSession, LiveMembership};
 
 /// The longest pause: the time between two heartbeats. After it, the group counts as lost.
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = proto::timers::HEARTBEAT_INTERVAL;
 
 /// Runs `work` whenever the membership is valid; returns `None` if it stays invalid. `on_lapse` learns how long ago each lapse began.
 pub(crate) async fn run_while_member<T, F: Future<Output = ()>>(

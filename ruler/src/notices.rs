@@ -18,6 +18,7 @@ use alerts::{AlertCommand, AlertNotice, AlertState, GroupRight, RuleOptions};
 use cluster::{ClusterLevel, LeaseFence};
 use config::rules::AlertingRule;
 use model::{Epoch, LabelSet, TimestampMs};
+use proto::timers::{LEASE, UNRENEWED_ALERT_MS, USABLE_LEASE, fits};
 use session::{KnownSession, LiveMembership};
 use tracing::warn;
 
@@ -27,11 +28,10 @@ use crate::expand::view_parameters;
 use crate::load::LoadedGroup;
 use crate::senders::{AlertSenders, SendRight};
 
-/// How long alerts keep firing after this process has lost the cluster, unless a successor updates them.
-const LAST_NOTICE_VALIDITY_MS: i64 = 3_600_000;
 /// How late a lapsed membership may be noticed for its alerts still to be sent one last time: the cluster gives the group to no
 /// other ruler before the lease has run out.
 const LAST_NOTICE_DELAY_MAX: Duration = Duration::from_secs(1);
+const _: () = assert!(fits(&[USABLE_LEASE, LAST_NOTICE_DELAY_MAX], LEASE));
 /// How often a group with firing alerts shows in the alert state that it has a ruler. Notifiers end the alerts of a group without one, and
 /// a ruler that starts later overestimates the gap since then by at most this much.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(10);
@@ -214,7 +214,7 @@ impl HeldNotices {
                 .resend(
                     *index,
                     |after, end_ms| rule.prolong(after, end_ms),
-                    LAST_NOTICE_VALIDITY_MS,
+                    UNRENEWED_ALERT_MS,
                     &SendRight::Anyone,
                 )
                 .await;

@@ -25,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RESEND_AFTER: Duration = Duration::from_secs(5);
 /// How often they are sent again, and for how long they are valid.
 const RESEND_INTERVAL: Duration = Duration::from_secs(30);
-const VALID_MS: i64 = 300_000;
+const VALID_MS: i64 = 10 * RESEND_INTERVAL.as_millis() as i64;
 
 /// An outage of the control group, as this ruler sees it.
 struct ControlOutage {

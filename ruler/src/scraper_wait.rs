@@ -4,7 +4,7 @@
 //! record wrong values, page falsely, and drop its pending alerts.
 //!
 //! 1. When this ruler starts, and whenever its membership has lapsed, it polls all scrapers until none is behind, for
-//!    at most [`WAIT_MAX`].
+//!    at most [`SCRAPER_WAIT_MAX`].
 //! 2. A group that the ruler takes meanwhile waits, unless the group is new or was handed over without a break. The
 //!    group's alerts are resent as in any gap.
 //! 3. If a target was behind, the group continues with its first scheduled evaluation after the wait. The earlier
@@ -23,6 +23,7 @@ use futures::future::join_all;
 use model::{Epoch, NodeId, TimestampMs};
 use proto::scrape::scrape_progress_client::ScrapeProgressClient;
 use proto::scrape::{ProgressRequest, ProgressResponse};
+use proto::timers::SCRAPER_WAIT_MAX;
 use session::KnownSession;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -33,8 +34,6 @@ use crate::group::GroupEvaluator;
 use crate::schedule::GroupSchedule;
 use crate::status::SharedStatus;
 
-/// The longest wait, not counting the time without a membership. A person must hear within three minutes that rules are not evaluated.
-const WAIT_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -115,7 +114,7 @@ impl GroupWait {
             return next_ms;
         };
         let began = Instant::now();
-        self.status.note_scraper_wait(WAIT_MAX);
+        self.status.note_scraper_wait(SCRAPER_WAIT_MAX);
         let mut ends = wait.behind_until_ms.subscribe();
         let behind_until_ms = *ends.wait_for(Option::is_some).await.expect("the wait holds the sender");
         self.status.note_scraper_wait(began.elapsed());
@@ -165,7 +164,7 @@ async fn wait_for_scrapers(session: &KnownSession) -> TimestampMs {
             info!(waited_seconds = waited.as_secs(), "the scrapers have caught up; rules go on");
             return TimestampMs::now();
         }
-        if waited >= WAIT_MAX {
+        if waited >= SCRAPER_WAIT_MAX {
             warn!(
                 reasons = reasons.join("; "),
                 "the scrapers have not caught up in two minutes; rules go on, and may lack samples"

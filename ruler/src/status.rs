@@ -9,6 +9,7 @@ use config::rules::{RuleConfig, RuleScope};
 use model::{LabelSet, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
+use proto::timers::{RULES_ALARM_DELAY, RULES_ALARM_DELAY_AFTER_WAIT};
 
 use crate::expression::RuleExpression;
 use crate::load::LoadedGroup;
@@ -163,11 +164,6 @@ const MISSING_SPANS_MAX: usize = 5;
 /// How many warnings a rule's status has, and how long each may be. The log has all.
 const WARNINGS_MAX: usize = 5;
 const WARNING_BYTES_MAX: usize = 512;
-/// How long after it was due a group may be without any result before it counts as not evaluated.
-const STALLED_AFTER: Duration = Duration::from_secs(60);
-/// The same limit for a group that has waited for the scrapers. With the default `group_wait`, a person is notified
-/// within three minutes.
-const STALLED_AFTER_WAIT_MAX: Duration = Duration::from_secs(140);
 
 /// What is wrong with a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -378,10 +374,10 @@ impl SharedStatus {
         let GroupProgress { status, answered_at, scraper_wait, failed, .. } = &*progress;
         let location = || format!("group {:?} of {}", status.name, status.file);
         let first_failed = failed.keys().next().map(|index| &status.rules[*index]);
-        let usual_limit = status.interval + STALLED_AFTER;
-        let limit = usual_limit.max(STALLED_AFTER_WAIT_MAX.min(usual_limit + *scraper_wait));
+        let usual_limit = status.interval + RULES_ALARM_DELAY;
+        let limit = usual_limit.max(RULES_ALARM_DELAY_AFTER_WAIT.min(usual_limit + *scraper_wait));
         if now.saturating_duration_since(*answered_at) > limit {
-            let otherwise = if *scraper_wait >= STALLED_AFTER {
+            let otherwise = if *scraper_wait >= RULES_ALARM_DELAY {
                 "it has waited for scrapers that are behind"
             } else if status.held {
                 "its queries hang"

@@ -9,6 +9,7 @@ use config::norn::NornConfig;
 use discovery::ScrapeConfig;
 use discovery::kubernetes::KubernetesClusters;
 use http_client::StreamDialer;
+use proto::timers::{ALARM_DELAY_MAX, fits};
 use remote_write_client::RemoteReceivers;
 use storage::MemoryPool;
 
@@ -22,6 +23,7 @@ const BODIES_BYTES_MAX: usize = 1 << 30;
 const RETRY_FOR: Duration = Duration::from_secs(300);
 /// How long a target may be without a scraper before an alarm is raised. Pods reload up to a minute apart.
 const UNSCRAPED_ALARM_DELAY: Duration = Duration::from_secs(90);
+const _: () = assert!(fits(&[UNSCRAPED_ALARM_DELAY], ALARM_DELAY_MAX));
 
 /// Configuration of a scraper at its start.
 #[derive(Clone)]

@@ -18,7 +18,7 @@ use crate::status::StatusBoard;
 /// How long a scrape may be on its way without counting as a backlog: a few write ticks.
 const STORING_TIME_MAX: Duration = Duration::from_secs(1);
 /// Rules wait no longer than this, so they would wait in vain for the next scrape of a target with a longer interval.
-const AWAITED_INTERVAL_MS_MAX: u64 = 120_000;
+const AWAITED_INTERVAL_MS_MAX: u64 = proto::timers::SCRAPER_WAIT_MAX.as_millis() as u64;
 
 /// How far the scrapes of one target are stored.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use alerts::{AlertingState, GroupAlertState, RuleId};
 use model::TimestampMs;
 
 /// How long an alert keeps firing when no ruler holds its group. Heartbeats end sooner: the alert state has their lifetime.
-const FIRING_MS: i64 = 3_600_000;
+const FIRING_MS: i64 = session::timers::UNRENEWED_ALERT_MS;
 
 /// The alerts of the cluster's own rules.
 pub(super) struct RuledAlerts {

@@ -8,6 +8,7 @@ use alerts::Alarm;
 use cluster::MemberRole;
 use model::TimestampMs;
 use service::ReadyGate;
+use session::timers::ABSENT_ROLE_ALARM_DELAY;
 use session::{ClusterAlarms, KnownAlerts};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -18,8 +19,6 @@ use crate::store::{NotifierStore as _, StateView};
 
 /// How often alarms and the membership are checked while the store does not change.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long all rulers may be gone before an alarm is raised.
-const RULERS_ALARM_DELAY: Duration = Duration::from_secs(90);
 /// How often the alerts of rules are prolonged during an outage.
 const PROLONG_EACH_MS: i64 = 60_000;
 
@@ -31,7 +30,7 @@ impl ClusterStore {
         if known.changed().await.is_err() {
             return;
         }
-        let mut rulers = self.session.alarm_check(Alarm::RulesNotEvaluated, RULERS_ALARM_DELAY);
+        let mut rulers = self.session.alarm_check(Alarm::RulesNotEvaluated, ABSENT_ROLE_ALARM_DELAY);
         let mut alarms = ClusterAlarms::default();
         let mut connected_at = TimestampMs::now();
         let mut alerts = RuledAlerts::new(connected_at);

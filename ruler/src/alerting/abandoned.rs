@@ -17,9 +17,8 @@ use super::moved::drop_group;
 use crate::assignment::live_rulers;
 use crate::groups::GroupWorkers;
 
-/// As long as possible, since rules may only be slow to load. But this plus the time until the next check must stay
-/// below the hour after which the built-in Alertmanager resolves the alerts.
-const ABANDONED_AFTER_MS: i64 = 50 * 60_000;
+/// As long as possible, since rules may only be slow to load. Two checks fit in before the built-in Alertmanager resolves the alerts.
+const ABANDONED_AFTER_MS: i64 = proto::timers::UNRENEWED_ALERT_MS - 2 * CHECK_INTERVAL.as_millis() as i64;
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Runs until it is dropped.

@@ -3,7 +3,7 @@
 //! The control group may keep its majority meanwhile, so no membership lapses and no rule group is taken again. Two
 //! facts together show such an outage: a query gets no answer, and a scraper cannot store its samples. Neither is
 //! enough alone, since an absent cluster or one sick scraper must not stop other rules. From then on, results count as
-//! unavailable until no target is behind, for at most [`WAIT_MAX`] after the first discarded result.
+//! unavailable until no target is behind, for at most [`SCRAPER_WAIT_MAX`] after the first discarded result.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
@@ -11,16 +11,17 @@ use std::time::Duration;
 
 use model::ErrorKind;
 use parking_lot::Mutex;
+use proto::timers::{FAILOVER_MAX, SCRAPER_WAIT_MAX};
 use session::KnownSession;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::{KnownScrapers, POLL_INTERVAL, WAIT_MAX};
+use super::{KnownScrapers, POLL_INTERVAL};
 use crate::RulerError;
 
 /// Writes go on within this time when one node fails, so a scrape that has waited longer shows an outage.
-const BACKLOG_MS_MIN: u64 = 10_000;
+const BACKLOG_MS_MIN: u64 = FAILOVER_MAX.as_millis() as u64;
 /// The least time between two questions to the scrapers while some rule keeps failing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -44,7 +45,7 @@ impl ScraperBacklog {
             self.unanswered.notify_one();
         }
         let result = result?;
-        if backlog.is_some_and(|first| first.get_or_init(Instant::now).elapsed() < WAIT_MAX) {
+        if backlog.is_some_and(|first| first.get_or_init(Instant::now).elapsed() < SCRAPER_WAIT_MAX) {
             let message = "the scrapers are still storing the samples of an outage".to_owned();
             return Err(RulerError::Query { kind: ErrorKind::Unavailable, message });
         }
@@ -76,7 +77,7 @@ impl ScraperBacklog {
                 info!("the scrapers have caught up; rules go on");
                 break;
             }
-            if !has_warned && first_discarded.get().is_some_and(|first| first.elapsed() >= WAIT_MAX) {
+            if !has_warned && first_discarded.get().is_some_and(|first| first.elapsed() >= SCRAPER_WAIT_MAX) {
                 has_warned = true;
                 warn!(
                     reasons = answers.reasons.join("; "),

@@ -17,6 +17,7 @@ use crate::error::ConsensusError;
 /// The longest time for which a leader reads without asking its followers. They vote for no other node for at least twice as
 /// long, in all releases and whatever [`HostConfig::ELECTION_TIMEOUT`] or more they are given.
 const READ_LEASE_MAX: Duration = Duration::from_millis(325);
+const _: () = assert!(2 * READ_LEASE_MAX.as_millis() <= HostConfig::ELECTION_TIMEOUT.as_millis());
 
 /// The configuration of a [`crate::RaftHost`].
 #[derive(Clone, Debug)]

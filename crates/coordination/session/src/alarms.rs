@@ -1,10 +1,12 @@
 //! Turns the causes that members report into alerts that begin and end. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use alerts::{Alarm, AlertNotice};
 use model::{LabelSet, TimestampMs};
 use proto::control::AlarmCause;
+use proto::timers::{ALARM_DELAY_MAX, LEASE, fits};
 
 /// How long an alarm outlasts its last cause: a new leader, or the next ruler of a group, needs time to find the cause again.
 const HOLD_MS: i64 = 120_000;
@@ -20,6 +22,9 @@ const VALID_MS: i64 = 240_000;
 const REDUNDANCY_VALID_MS: i64 = 600_000;
 /// How long a resolved alarm is still returned, so that every receiver learns of the end.
 const RESOLVED_KEPT_MS: i64 = 300_000;
+const _: () = assert!(2 * RENEW_EACH_MS < VALID_MS, "an alarm outlasts a lost renewal");
+const _: () =
+    assert!(fits(&[LEASE, Duration::from_millis(Alarm::OUTAGE_ALARM_DELAY_MS as u64)], ALARM_DELAY_MAX));
 
 /// The alarms as one ruler or notifier knows them.
 #[derive(Debug, Default)]

@@ -17,6 +17,7 @@ use proto::control::{
 };
 use proto::error::{is_unreachable, kind_of_status, leader_address};
 use proto::notifications::notifications_client::NotificationsClient;
+use proto::timers::{FAILOVER_MAX, fits};
 use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 use tonic::Status;
@@ -28,6 +29,9 @@ use crate::{PeerPaths, SessionError};
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of all attempts of one call: one and a half elections.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+const _: () =
+    assert!(fits(&[ATTEMPT_TIMEOUT, ATTEMPT_TIMEOUT], CALL_TIMEOUT), "a call outlasts one silent ingester");
+const _: () = assert!(fits(&[CALL_TIMEOUT], FAILOVER_MAX));
 
 /// Client for calls that only the leader of the control group answers.
 pub struct ControlClient {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::{ControlCommand, ControlState, MemberRole};
+use proto::timers::{CONTROL_KEEPALIVE, CONTROL_SILENCE_MAX};
 use tonic::Status;
 use tracing::{debug, error, info, warn};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -18,12 +19,10 @@ use crate::{ClusterSession, SessionError, StateStream, StateStreamError, StateUp
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long an ingester may take to accept the stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum time without an event; the server sends one at least this often.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// How long a source may lag behind the leader. A member that leaves one that was only slow loses nothing.
 const LAG_MAX: Duration = Duration::from_secs(2);
-/// How long a new source has to catch up. While it prepares a snapshot, it sends its first event after five seconds.
-const NEW_SOURCE_GRACE: Duration = Duration::from_secs(6);
+/// How long a new source has to catch up. While it prepares a snapshot, its first event is a keepalive.
+const NEW_SOURCE_GRACE: Duration = CONTROL_KEEPALIVE.saturating_add(Duration::from_secs(1));
 
 /// Follows one ingester after the other, until an event needs a higher level than this binary reads; the copy then keeps its last
 /// state. Cancel-safe: events are applied completely or not at all.
@@ -103,8 +102,8 @@ async fn open(
     let channel = session.connector().channel(address).map_err(broken)?;
     // Scrapers are many, and read no blocks.
     match session.config().role {
-        MemberRole::Scraper => StateStream::from_summaries(channel, SILENCE_MAX).await,
-        _ => StateStream::open(channel, after_version, SILENCE_MAX).await,
+        MemberRole::Scraper => StateStream::from_summaries(channel, CONTROL_SILENCE_MAX).await,
+        _ => StateStream::open(channel, after_version, CONTROL_SILENCE_MAX).await,
     }
 }
 

@@ -54,6 +54,7 @@ pub use metrics::SessionMetrics;
 pub use notifications::{KnownAlerts, NOTIFIER_LEASE};
 pub use paths::{PeerPath, PeerPaths};
 pub use pins::VersionPin;
+pub use proto::timers;
 pub use replica_survey::{REPLICA_LAG_MAX, ReplicaSurvey};
 pub use sample_changes::{ChangesError, ChangesSince, ShardMark};
 pub use sample_times::{SampleTimesError, SeriesTimes};

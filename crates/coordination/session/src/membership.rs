@@ -13,6 +13,7 @@ use model::{Epoch, ErrorKind, NodeId};
 use parking_lot::Mutex;
 use proto::connect::Connector;
 use proto::control::{AlarmCause, HeartbeatRequest, HeartbeatResponse, JoinRequest, RoomReport};
+use proto::timers::{HEARTBEATS_PER_LEASE, LEASE_USE};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -25,12 +26,8 @@ use crate::notifications::{self, FollowedPart};
 use crate::pins::VersionPins;
 use crate::{KnownAlerts, KnownSession, PeerPaths, SessionError, SessionMetrics, SharedSettings};
 
-/// Heartbeats per lease: three may be lost before the holder must stop.
-const HEARTBEATS_PER_LEASE: u32 = 5;
 /// The response to an earlier heartbeat than these would come too late to be of use.
 const HEARTBEATS_IN_FLIGHT_MAX: usize = 4;
-/// Share of a lease during which its holder may act, from sending the last heartbeat whose version its copy has: 7 of 10.
-const LEASE_USE: f64 = 0.7;
 /// The age from which the copy of the control state counts as outdated, unless the lease is longer: more than an election on slow
 /// disks takes.
 const STATE_AGE_MAX: Duration = Duration::from_secs(15);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use proto::connect::{AddressError, Connector, MESSAGE_BYTES_MAX};
 use proto::notifications::FollowRequest;
 use proto::notifications::notifications_client::NotificationsClient;
+use proto::timers::CONTROL_SILENCE_MAX;
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
@@ -15,8 +16,6 @@ use crate::{AlertCommandError, AlertStates, ClusterSession};
 pub const NOTIFIER_LEASE: &str = "alertmanager";
 /// Pause before the stream is asked for again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Maximum time without a message; the server sends heartbeats more often.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// Why the stream of alert states broke off.
 #[derive(Debug, thiserror::Error)]
@@ -100,7 +99,7 @@ async fn follow_one(
     let mut stream = client.follow(FollowRequest {}).await.map_err(AlertStreamError::Status)?.into_inner();
     let mut states = AlertStates::default();
     loop {
-        let next = tokio::time::timeout(SILENCE_MAX, stream.message()).await;
+        let next = tokio::time::timeout(CONTROL_SILENCE_MAX, stream.message()).await;
         let next = next.map_err(|_| AlertStreamError::Timeout)?.map_err(AlertStreamError::Status)?;
         let Some(event) = next else { return Ok(()) };
         for command in &event.commands {

@@ -1,7 +1,6 @@
 //! The service for notifiers: stores their state, and lets them follow all alerts.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use alertmanager_state::{AlertmanagerCommand, COMMAND_BYTES_MAX};
 use bytes::Bytes;
@@ -11,6 +10,7 @@ use proto::error::status;
 use proto::guard::GrpcCaller;
 use proto::notifications::notifications_server::Notifications;
 use proto::notifications::{ChangeRequest, ChangeResponse, FollowEvent, FollowRequest};
+use proto::timers::CONTROL_KEEPALIVE;
 use tokio::sync::broadcast::error::TryRecvError;
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -27,8 +27,6 @@ use crate::entry::ControlEntry;
 const QUEUE_MAX: usize = 4;
 /// The approximate size of the commands in one event: each event is a new state for the follower.
 const EVENT_BYTES: usize = 1 << 20;
-/// How often an idle stream sends a keepalive.
-const KEEPALIVE: Duration = Duration::from_secs(5);
 
 /// gRPC service for notifiers and rulers.
 pub(crate) struct NotificationsService {
@@ -75,7 +73,7 @@ async fn follow(alerts: &AlertFeed, events: &mpsc::Sender<FollowEvent>) -> Optio
     }
     events.send(FollowEvent { index: known.index.max(1), commands: Vec::new() }).await.ok()?;
     loop {
-        let event = match tokio::time::timeout(KEEPALIVE, news.recv()).await {
+        let event = match tokio::time::timeout(CONTROL_KEEPALIVE, news.recv()).await {
             Ok(Ok(FeedUpdate::Applied(index, command))) => applied(&mut news, index, command)?,
             Ok(Ok(FeedUpdate::Replaced) | Err(_)) => return None,
             Err(_) => {

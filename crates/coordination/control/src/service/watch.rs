@@ -13,6 +13,7 @@ use consensus::RaftGroup;
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::control::watch_event::Event;
 use proto::control::{WatchEvent, WatchRequest};
+use proto::timers::CONTROL_KEEPALIVE;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -29,8 +30,6 @@ const QUEUE_MAX: usize = 8;
 const SNAPSHOTS_MAX: usize = 2;
 /// How long a watcher may leave a part unread, while others may wait for their snapshot.
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often an idle stream sends a keepalive.
-const KEEPALIVE: Duration = Duration::from_secs(5);
 /// How often an idle stream checks whether its replica is stale.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The age from which a replica calls itself stale: longer than an election, or a commit on slow disks.
@@ -129,7 +128,7 @@ impl Watcher {
                 () = self.events.closed() => return None,
             }
             let is_stale = self.is_stale();
-            if is_stale || sent_at.elapsed() >= KEEPALIVE {
+            if is_stale || sent_at.elapsed() >= CONTROL_KEEPALIVE {
                 self.events.send(Ok(WatchEvent { version, event: None, is_stale })).await.ok()?;
                 sent_at = Instant::now();
             }
@@ -166,7 +165,7 @@ impl Watcher {
         );
         error!(error = reason, "cannot send the control state");
         // Those releases ask again at once.
-        sleep(KEEPALIVE).await;
+        sleep(CONTROL_KEEPALIVE).await;
         drop(self.events.send(Err(Status::out_of_range(reason))).await);
     }
 
@@ -174,7 +173,7 @@ impl Watcher {
     async fn keep_alive<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         loop {
-            if let Ok(done) = timeout(KEEPALIVE, &mut work).await {
+            if let Ok(done) = timeout(CONTROL_KEEPALIVE, &mut work).await {
                 return (!self.events.is_closed()).then_some(done);
             }
             let event = self.accepts_parts.then(|| Event::SnapshotPart(Bytes::new()));

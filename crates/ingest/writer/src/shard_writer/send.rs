@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use proto::append::AppendError;
 use proto::ingest::append_response::Result as Response;
 use proto::ingest::{AppendRequest, AppendResponse};
+use proto::timers::{FAILOVER_MAX, fits};
 use service::spans;
 use session::{KnownSession, LeaderAttempt, LeaderError, PeerPath};
 use storage::{LimitRefusal, StorageError};
@@ -33,6 +34,10 @@ use crate::successor::wait_for_successor;
 /// Timeout of the first attempt, after which another replica is asked. It doubles each time that it is reached, so that a
 /// batch is acknowledged however slow the disks are.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+const _: () = assert!(
+    fits(&[ATTEMPT_TIMEOUT, ATTEMPT_TIMEOUT.saturating_mul(2)], FAILOVER_MAX),
+    "two attempts may fail"
+);
 /// What each full MiB of a batch adds to the timeout. A leader keeps working on a batch whose attempt has timed out, so
 /// a retry doubles its work.
 const ATTEMPT_TIMEOUT_PER_MIB: Duration = Duration::from_secs(1);
