@@ -11,9 +11,9 @@
 
 mod abandoned;
 mod former_copies;
-mod held_rule;
 mod moved;
 mod namesakes;
+mod owned_rule;
 mod takeover;
 
 use std::collections::BTreeMap;
@@ -31,17 +31,17 @@ use session::{KnownSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
 
 pub(crate) use self::abandoned::retire_abandoned_groups;
-pub(crate) use self::held_rule::{HeldRule, PART_ALERTS_MAX, SharedAlerts};
 pub(crate) use self::moved::FormerRules;
 pub(crate) use self::namesakes::match_stored_ids;
 use self::namesakes::{make_id, match_ids};
+pub(crate) use self::owned_rule::{OwnedRule, PART_ALERTS_MAX, SharedAlerts};
 use crate::expand::TemplateExpander;
 use crate::failed_recordings::FailedRecordings;
 use crate::gaps::DataGaps;
 use crate::group::memory::TextMemory;
 use crate::load::LoadedGroup;
 use crate::metrics::AlertMetrics;
-use crate::notices::{GroupNotices, HeldNotices};
+use crate::notices::{GroupNotices, OwnedNotices};
 use crate::query::{LiveQueriers, QuerySample};
 use crate::{AlertSettings, RulerError};
 
@@ -69,16 +69,16 @@ pub(crate) struct GroupAlerts {
     metrics: AlertMetrics,
     /// The group's alerting rules, by their index in the group. Empty until it has begun.
     rule_ids: BTreeMap<usize, RuleId>,
-    held: HeldAlerts,
+    owned: OwnedAlerts,
     eval_times_committed_ms: TimestampMs,
     annotations_committed_ms: TimestampMs,
 }
 
-/// The alerts that this process holds for a group. When the group is edited, its worker passes them to the next one.
+/// The alerts that this process has for a group. When the group is edited, its worker passes them to the next one.
 #[derive(Default)]
-pub(crate) struct HeldAlerts {
+pub(crate) struct OwnedAlerts {
     /// Its alerting rules, and removed ones whose alerts have yet to expire.
-    rules: BTreeMap<RuleId, HeldRule>,
+    rules: BTreeMap<RuleId, OwnedRule>,
     /// The time before the takeover in which no ruler is known to have run.
     gap: Option<TimeRange>,
     /// The epoch of the lease under which they are complete.
@@ -118,42 +118,42 @@ impl GroupAlerts {
             settings,
             metrics,
             rule_ids: BTreeMap::new(),
-            held: HeldAlerts::default(),
+            owned: OwnedAlerts::default(),
             eval_times_committed_ms: TimestampMs::ZERO,
             annotations_committed_ms: TimestampMs::ZERO,
         }
     }
 
     /// Takes over the alerts of the group that this one replaces.
-    pub(crate) fn inherit(&mut self, held: HeldAlerts) {
-        self.held = held;
+    pub(crate) fn inherit(&mut self, owned: OwnedAlerts) {
+        self.owned = owned;
     }
 
     /// Moves all state out, for the next worker.
-    pub(crate) fn leave(&mut self) -> HeldAlerts {
-        std::mem::take(&mut self.held)
+    pub(crate) fn leave(&mut self) -> OwnedAlerts {
+        std::mem::take(&mut self.owned)
     }
 
-    /// Returns whether this process already holds the group's alerts under this lease, as after an edit.
-    pub(crate) fn holds(&self, epoch: Epoch) -> bool {
-        self.held.epoch == Some(epoch)
+    /// Returns whether this process already has the group's alerts under this lease, as after an edit.
+    pub(crate) fn owns(&self, epoch: Epoch) -> bool {
+        self.owned.epoch == Some(epoch)
     }
 
     /// Returns the time without evaluations before the takeover, if it exceeds the outage tolerance.
     pub(crate) fn find_long_gap(&self) -> Option<TimeRange> {
-        self.held.gap.filter(|gap| gap.end - gap.start > self.settings.times.outage_tolerance_ms)
+        self.owned.gap.filter(|gap| gap.end - gap.start > self.settings.times.outage_tolerance_ms)
     }
 
     /// Returns the pending and firing alerts of the rule at an index.
     pub(crate) fn list_active(&self, index: usize) -> Vec<(LabelSet, RuleAlert)> {
-        let Some(alerts) = self.find_rule(index).and_then(HeldRule::loaded) else {
+        let Some(alerts) = self.find_rule(index).and_then(OwnedRule::loaded) else {
             return Vec::new();
         };
         alerts.lock().active().map(|(labels, alert)| (labels.clone(), alert.clone())).collect()
     }
 
-    fn find_rule(&self, index: usize) -> Option<&HeldRule> {
-        self.held.rules.get(self.rule_ids.get(&index)?)
+    fn find_rule(&self, index: usize) -> Option<&OwnedRule> {
+        self.owned.rules.get(self.rule_ids.get(&index)?)
     }
 
     /// Returns the index of a rule in the group; `None` if it was removed.
@@ -161,12 +161,12 @@ impl GroupAlerts {
         self.rule_ids.iter().find(|(_, other)| **other == id).map(|(index, _)| *index)
     }
 
-    /// Matches the group's rules with the ids of the alerts held so far, so that each rule continues its own alerts.
+    /// Matches the group's rules with the ids of the alerts that it has so far, so that each rule continues its own alerts.
     pub(crate) fn assign_ids(&mut self) {
-        let known = self.held.rules.iter().map(|(id, rule)| (*id, rule.expression.clone())).collect();
+        let known = self.owned.rules.iter().map(|(id, rule)| (*id, rule.expression.clone())).collect();
         self.rule_ids = match_ids(&self.group, &known, &self.former.configured.get());
         for (index, id) in &self.rule_ids {
-            let rule = self.held.rules.entry(*id).or_insert_with(HeldRule::without_alerts);
+            let rule = self.owned.rules.entry(*id).or_insert_with(OwnedRule::without_alerts);
             rule.expression = Some(self.group.expressions[*index].clone());
         }
     }
@@ -176,7 +176,7 @@ impl GroupAlerts {
     }
 
     fn right(&self) -> GroupRight {
-        GroupRight { group: self.group.lease(), epoch: self.held.epoch.unwrap_or_default() }
+        GroupRight { group: self.group.lease(), epoch: self.owned.epoch.unwrap_or_default() }
     }
 
     async fn take_state(&self, epoch: Epoch, at_ms: TimestampMs) -> Result<(), SessionError> {
@@ -186,9 +186,9 @@ impl GroupAlerts {
 
     /// Takes the group in the alert state, if the cluster level has risen only since this ruler took its lease.
     async fn enter_state(&mut self) -> Result<(), SessionError> {
-        if !self.held.is_in_state {
+        if !self.owned.is_in_state {
             self.take_state(self.right().epoch, TimestampMs::now()).await?;
-            self.held.is_in_state = true;
+            self.owned.is_in_state = true;
         }
         Ok(())
     }
@@ -196,7 +196,7 @@ impl GroupAlerts {
     /// Notes what the next result of a loaded rule is known to lack: the clusters that are not in `read`, and the
     /// results of failed recording rules.
     pub(crate) fn note_input(&self, index: usize, read: Option<ReadClusters>, eval_ms: TimestampMs) {
-        let Some(alerts) = self.find_rule(index).and_then(HeldRule::loaded) else { return };
+        let Some(alerts) = self.find_rule(index).and_then(OwnedRule::loaded) else { return };
         let mut alerts = alerts.lock();
         alerts.note_read_clusters(read);
         if let Some(gap) =
@@ -219,7 +219,7 @@ impl GroupAlerts {
         text_memory: &Arc<TextMemory>,
     ) -> Result<AlertEvaluation, RulerError> {
         let id = self.rule_ids[&index];
-        let alerts = self.held.rules[&id].loaded().expect("a rule is loaded before it is evaluated");
+        let alerts = self.owned.rules[&id].loaded().expect("a rule is loaded before it is evaluated");
         if rule_result.as_ref().is_err_and(RulerError::is_unavailable) {
             alerts.lock().note_unavailable(eval_ms);
         }
@@ -280,7 +280,7 @@ impl GroupAlerts {
         alerts: &SharedAlerts,
         eval_ms: TimestampMs,
     ) -> Result<usize, RulerError> {
-        if !self.held.is_in_state && !self.has_alert_state() {
+        if !self.owned.is_in_state && !self.has_alert_state() {
             return Ok(0);
         }
         self.enter_state().await.map_err(commit_error)?;
@@ -344,17 +344,17 @@ impl GroupAlerts {
         } else {
             EVAL_TIMES_COMMIT_INTERVAL_MS
         };
-        if !self.held.is_in_state {
+        if !self.owned.is_in_state {
             return Ok(());
         }
         self.commit_removed_rules(eval_ms).await?;
         // The next ruler does not count the time since the last committed evaluation towards `for`. So each evaluation
         // is committed while an alert is pending.
-        let has_pending = self.held.rules.values().any(|rule| rule.may_have(AlertState::Pending));
+        let has_pending = self.owned.rules.values().any(|rule| rule.may_have(AlertState::Pending));
         if !has_pending && (eval_ms - self.eval_times_committed_ms).abs() < commit_interval_ms {
             return Ok(());
         }
-        let rules = self.held.rules.iter();
+        let rules = self.owned.rules.iter();
         let evaluations: Vec<RuleChange> =
             rules.filter_map(|(id, rule)| rule.loaded()?.lock().last_evaluation(*id)).collect();
         for rules in evaluations.chunks(RULES_PER_COMMAND_MAX) {
@@ -367,17 +367,17 @@ impl GroupAlerts {
 
     /// Sends a rule's alerts to the Alertmanagers.
     pub(crate) async fn send_alerts(&self, index: usize, at_ms: TimestampMs, membership: LiveMembership) {
-        if let Some(alerts) = self.find_rule(index).and_then(HeldRule::loaded) {
+        if let Some(alerts) = self.find_rule(index).and_then(OwnedRule::loaded) {
             self.notices.send_due(index, &alerts, at_ms, (membership, self.right().epoch)).await;
         }
     }
 
     /// Returns what sends the alerts beside the evaluations.
-    pub(crate) fn held_notices(&self, membership: LiveMembership) -> HeldNotices {
+    pub(crate) fn owned_notices(&self, membership: LiveMembership) -> OwnedNotices {
         let long_gap = self.find_long_gap();
-        HeldNotices {
+        OwnedNotices {
             notices: self.notices.clone(),
-            rules: self.rule_ids.iter().map(|(index, id)| (*index, self.held.rules[id].clone())).collect(),
+            rules: self.rule_ids.iter().map(|(index, id)| (*index, self.owned.rules[id].clone())).collect(),
             outdated_ms: long_gap.map(|gap| gap.start),
             right: (membership, self.right().epoch),
         }

@@ -11,7 +11,7 @@ use model::{Epoch, NodeId};
 /// What to do about one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GroupAssignment {
-    /// Evaluate: the lease is held with this epoch.
+    /// Evaluate: the lease is owned with this epoch.
     Hold(Epoch),
     /// Take the lease.
     Take,
@@ -39,9 +39,9 @@ pub(crate) fn assignment(
     let rulers = live_rulers(state);
     let should_have = rendezvous::owner(lease.as_bytes(), rulers.iter().copied()) == Some(node);
     match state.leases.get(lease) {
-        Some(held) if held.holder != node => GroupAssignment::Wait,
-        Some(held) if should_have || rulers == left_over_among => GroupAssignment::Hold(held.epoch),
-        Some(held) => GroupAssignment::GiveBack(held.epoch),
+        Some(taken) if taken.holder != node => GroupAssignment::Wait,
+        Some(taken) if should_have || rulers == left_over_among => GroupAssignment::Hold(taken.epoch),
+        Some(taken) => GroupAssignment::GiveBack(taken.epoch),
         None if should_have => GroupAssignment::Take,
         None => GroupAssignment::TakeLater,
     }

@@ -25,7 +25,7 @@ use self::open_series::OpenSeries;
 use self::run::EvaluationTotals;
 pub(crate) use self::run::GroupLost;
 use crate::RulerError;
-use crate::alerting::{GroupAlerts, HeldAlerts};
+use crate::alerting::{GroupAlerts, OwnedAlerts};
 use crate::endings::{GroupEndings, is_named_by};
 use crate::load::LoadedGroup;
 use crate::metrics::GroupMetrics;
@@ -62,7 +62,7 @@ pub(crate) struct GroupEvaluator {
 pub(crate) struct WorkerState {
     /// Series that were written and have no staleness marker yet.
     pub(crate) series: HashSet<LabelSet>,
-    pub(crate) alerts: HeldAlerts,
+    pub(crate) alerts: OwnedAlerts,
     progress: Option<RecordingProgress>,
 }
 
@@ -133,7 +133,7 @@ impl GroupEvaluator {
     /// # Errors
     /// As [`GroupAlerts::take_over`].
     pub(crate) async fn begin(&mut self, epoch: Epoch) -> Result<(), SessionError> {
-        let is_edited = self.alerts.holds(epoch);
+        let is_edited = self.alerts.owns(epoch);
         if is_edited {
             // The group was edited, and the former worker has passed its alerts and series on.
             self.alerts.assign_ids();

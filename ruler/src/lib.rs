@@ -11,7 +11,7 @@
 //!       ├─ GroupCatchUp        makes up for missed evaluations
 //!       └─ GroupEvaluator      runs the rules, and writes their results
 //!          ├─ LiveQueriers     sends the queries
-//!          └─ GroupAlerts      a HeldRule with the alerts of each alerting rule; GroupNotices sends them
+//!          └─ GroupAlerts      an OwnedRule with the alerts of each alerting rule; GroupNotices sends them
 //! ```
 //!
 //! Stateless: rules come from files (`load`), `PrometheusRule`s and the ruler API (`uploads`), and may change at any time (`groups`); queries go to a
@@ -26,6 +26,7 @@
 //!
 //! `eval_ms` is the time for which an evaluation was scheduled; its queries and results lie earlier by the group's offset.
 //! A *notice* is one alert as an Alertmanager gets it, with the time at which it ends unless it is sent again.
+//! A ruler *owns* the groups whose leases it has. Only an alert is ever *held*: it fires on because its input was missing.
 //! Begin reading at `worker`, and go on to `group` and `alerting`.
 //!
 //! Beside the groups, `checks` notices rules that stall or fail and gaps in the data (`gaps`), and `outage` sends Norn's alarms.

@@ -57,7 +57,7 @@ service::metrics! {
         /// The duration of rule group evaluations.
         group_durations: Histogram = "prometheus_rule_group_duration_seconds" => Histogram::new(DURATION_BUCKETS),
         /// Rule groups that this process evaluates
-        held: Gauge = "norn_ruler_groups_held",
+        owned: Gauge = "norn_ruler_groups_held",
         /// Failures to find or to end the series that a rule group no longer writes
         pub(crate) failed_endings: Counter = "norn_ruler_series_endings_failed",
         pub(crate) alerts: AlertMetrics = group,
@@ -95,8 +95,8 @@ pub(crate) struct GroupMetrics {
     pub(crate) last_duration: Seconds,
     pub(crate) samples: Gauge,
     pub(crate) held_alerts: Gauge,
-    /// How many groups this process holds; shared by all.
-    pub(crate) held: Gauge,
+    /// How many groups this process owns; shared by all.
+    pub(crate) owned: Gauge,
     pub(crate) rule_durations: Histogram,
     pub(crate) group_durations: Histogram,
 }
@@ -154,7 +154,7 @@ impl RulerMetrics {
             last_duration: self.last_duration.get_or_create(&label).clone(),
             samples: self.samples.get_or_create(&label).clone(),
             held_alerts: self.held_alerts.get_or_create(&label).clone(),
-            held: self.held.clone(),
+            owned: self.owned.clone(),
             rule_durations: self.rule_durations.clone(),
             group_durations: self.group_durations.clone(),
         }

@@ -23,7 +23,7 @@ use session::{KnownSession, LiveMembership};
 use tracing::warn;
 
 use crate::AlertSettings;
-use crate::alerting::{HeldRule, SharedAlerts};
+use crate::alerting::{OwnedRule, SharedAlerts};
 use crate::expand::view_parameters;
 use crate::load::LoadedGroup;
 use crate::senders::{AlertSenders, SendRight};
@@ -48,10 +48,10 @@ pub(crate) struct GroupNotices {
 }
 
 /// Sends the alerts of a group under one lease, beside its evaluations.
-pub(crate) struct HeldNotices {
+pub(crate) struct OwnedNotices {
     pub(crate) notices: GroupNotices,
     /// The alerting rules, each with its index in the group.
-    pub(crate) rules: Vec<(usize, HeldRule)>,
+    pub(crate) rules: Vec<(usize, OwnedRule)>,
     /// Results up to this time are from before a gap beyond the outage tolerance. Their alerts may be long over, and must not page again.
     pub(crate) outdated_ms: Option<TimestampMs>,
     pub(crate) right: (LiveMembership, Epoch),
@@ -92,7 +92,7 @@ impl GroupNotices {
     }
 
     /// Resends the firing alerts of the rule at `index`, with `endsAt` set to now plus `validity_ms`. `read_part`
-    /// returns the next part of those alerts, as [`HeldRule::prolong`] does.
+    /// returns the next part of those alerts, as [`OwnedRule::prolong`] does.
     pub(crate) async fn resend(
         &self,
         index: usize,
@@ -150,7 +150,7 @@ impl GroupNotices {
     }
 }
 
-impl HeldNotices {
+impl OwnedNotices {
     /// Keeps the alerts of rules without a result firing. Runs beside the evaluations until it is dropped.
     pub(crate) async fn keep_firing(&self) -> Infallible {
         if self.rules.is_empty() {
@@ -222,7 +222,7 @@ impl HeldNotices {
     }
 
     /// Returns the rules that have a result which is not outdated.
-    fn list_current_rules(&self) -> Vec<&(usize, HeldRule)> {
+    fn list_current_rules(&self) -> Vec<&(usize, OwnedRule)> {
         self.rules.iter().filter(|(_, rule)| rule.evaluated_ms() > self.outdated_ms).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! What every ruler sends to Alertmanagers besides the alerts of its groups: Norn's alarms, and during an outage of the control
 //! group the alerts of all groups.
 //!
-//! The ruler that held a group may have died in the outage, so each ruler follows the alert state. Alertmanagers merge what
+//! The ruler that owned a group may have died in the outage, so each ruler follows the alert state. Alertmanagers merge what
 //! several rulers send.
 
 use std::convert::Infallible;
@@ -153,9 +153,9 @@ async fn resend_firing_alerts(groups: &GroupWorkers, state: &AlertingState) {
     }
 }
 
-/// Returns whether another ruler holds a group, which it can only while it reaches the control group.
+/// Returns whether another ruler owns a group, which it can only while it reaches the control group.
 async fn another_evaluates(session: &Arc<ClusterSession>) -> bool {
     // A ruler that never reached its cluster cannot find the others, so it raises the alarm itself.
     let Ok(session) = session.try_known() else { return false };
-    ask_others(&session).await.iter().flat_map(|response| &response.groups).any(|group| group.held)
+    ask_others(&session).await.iter().flat_map(|response| &response.groups).any(|group| group.owned)
 }

@@ -92,7 +92,7 @@ fn group_to_wire(group: GroupStatus, external_url: &str, request: &GroupsRequest
         reads_own: group.scope == Some(RuleScope::Own),
         external_url: external_url.to_owned(),
         cluster: String::new(),
-        held: group.held,
+        owned: group.owned,
         missing_results: group
             .missing_results
             .into_iter()

@@ -1,4 +1,4 @@
-//! Holds rules back after a stop or a lost majority, until the scrapers have stored the last scrape of each target.
+//! Delays rules after a stop or a lost majority, until the scrapers have stored the last scrape of each target.
 //!
 //! Scrapers hold their samples through an outage, and after a stop each target needs a new scrape. A rule that ran before those are stored would
 //! record wrong values, page falsely, and drop its pending alerts.

@@ -82,7 +82,7 @@ pub struct GroupStatus {
     /// The clusters that it reads, if a setting says so.
     pub scope: Option<RuleScope>,
     /// Whether this process evaluates it now.
-    pub held: bool,
+    pub owned: bool,
     /// Wall clock at the beginning of the last evaluation, ms; `None` before the first.
     pub last_evaluation_ms: Option<TimestampMs>,
     /// Duration of the last evaluation.
@@ -134,7 +134,7 @@ impl GroupStatus {
             interval: Duration::from_millis(group.interval_ms as u64),
             limit: group.limit,
             scope: group.reads.scope,
-            held: false,
+            owned: false,
             last_evaluation_ms: None,
             evaluation_time: Duration::ZERO,
             late_input: None,
@@ -226,9 +226,9 @@ impl SharedStatus {
         self.0.lock().status.clone()
     }
 
-    pub(crate) fn set_held(&self, held: bool) {
+    pub(crate) fn set_owned(&self, owned: bool) {
         let mut progress = self.0.lock();
-        progress.status.held = held;
+        progress.status.owned = owned;
         progress.scraper_wait = Duration::ZERO;
         progress.failed.clear();
         progress.is_evaluated = false;
@@ -379,7 +379,7 @@ impl SharedStatus {
         if now.saturating_duration_since(*answered_at) > limit {
             let otherwise = if *scraper_wait >= RULES_ALARM_DELAY {
                 "it has waited for scrapers that are behind"
-            } else if status.held {
+            } else if status.owned {
                 "its queries hang"
             } else {
                 "no ruler can take it"
@@ -425,7 +425,7 @@ mod tests {
             after(91),
             Some(GroupProblem::Stalled("group \"g\" of r.yml: no ruler can take it".to_owned()))
         );
-        status.set_held(true);
+        status.set_owned(true);
         status.note_scraper_wait(Duration::from_secs(120));
         assert_eq!(after(91), None);
         assert!(matches!(after(141), Some(GroupProblem::Stalled(text)) if text.contains("scrapers")));

@@ -21,7 +21,7 @@ use crate::group::{GroupEvaluator, GroupLost, WorkerState};
 use crate::lapses::run_while_member;
 use crate::late_input::LateInput;
 use crate::missing_metrics::MetricCheck;
-use crate::notices::HeldNotices;
+use crate::notices::OwnedNotices;
 use crate::progress::GroupProgress;
 use crate::schedule::GroupSchedule;
 use crate::scraper_wait::ScraperWait;
@@ -93,10 +93,10 @@ impl GroupWorker {
         if let Some(progress) = progress {
             self.evaluator.former_progress = progress.hand_over();
         }
-        let was_held = self.evaluator.status.get().held;
-        if was_held {
-            self.evaluator.metrics.held.dec();
-            self.evaluator.status.set_held(false);
+        let was_owned = self.evaluator.status.get().owned;
+        if was_owned {
+            self.evaluator.metrics.owned.dec();
+            self.evaluator.status.set_owned(false);
         }
         // Without a successor that takes the state, the group was removed rather than edited.
         if was_retired && let Err(state) = successor.send(self.evaluator.leave()) {
@@ -108,14 +108,14 @@ impl GroupWorker {
     async fn end_removed_group(&mut self, state: WorkerState) {
         let has_alerts = self.evaluator.end_all(state).await;
         // The lease is not kept while the alerts expire, since a ruler that has not reloaded yet may still want the group.
-        self.give_back_if_held().await;
+        self.give_back_if_owned().await;
         if has_alerts {
             self.evaluator.drop_expired().await;
         }
     }
 
-    /// Gives the lease back if it is held here.
-    async fn give_back_if_held(&self) {
+    /// Gives the lease back if it is owned here.
+    async fn give_back_if_owned(&self) {
         let session = &self.evaluator.session;
         let Some(membership) = session.membership() else { return };
         if let GroupAssignment::Hold(epoch) | GroupAssignment::GiveBack(epoch) =
@@ -125,24 +125,24 @@ impl GroupWorker {
         }
     }
 
-    /// Returns when the process is about to stop. While the group is held, `progress` says how far it has come.
+    /// Returns when the process is about to stop. While the group is owned, `progress` says how far it has come.
     async fn follow_assignments(&mut self, progress: &mut Option<GroupProgress>) {
-        while let Some(held) = self.stopping.run_until_cancelled(self.wait_until_held()).await {
-            self.evaluator.metrics.held.inc();
-            self.evaluator.status.set_held(true);
+        while let Some(owned) = self.stopping.run_until_cancelled(self.wait_until_owned()).await {
+            self.evaluator.metrics.owned.inc();
+            self.evaluator.status.set_owned(true);
             info!(lease = self.lease, "evaluating a rule group");
-            Box::pin(self.evaluate_while_held(&held, progress)).await;
+            Box::pin(self.evaluate_while_owned(&owned, progress)).await;
             *progress = None;
             self.catch_up.missed.clear();
-            self.evaluator.status.set_held(false);
-            self.evaluator.metrics.held.dec();
+            self.evaluator.status.set_owned(false);
+            self.evaluator.metrics.owned.dec();
             self.evaluator.forget();
             info!(lease = self.lease, "no longer evaluating a rule group");
         }
     }
 
-    /// Waits until this ruler holds the group, and the local control state shows it.
-    async fn wait_until_held(&self) -> GroupLease {
+    /// Waits until this ruler owns the group, and the local control state shows it.
+    async fn wait_until_owned(&self) -> GroupLease {
         let session = &self.evaluator.session;
         session.wait_joined().await;
         let mut left_over_among = Vec::new();
@@ -211,9 +211,10 @@ impl GroupWorker {
     }
 
     /// Evaluates until the group is no longer this ruler's, and sends the alerts one last time if the cluster is lost.
-    async fn evaluate_while_held(&mut self, held: &GroupLease, progress: &mut Option<GroupProgress>) {
+    async fn evaluate_while_owned(&mut self, owned: &GroupLease, progress: &mut Option<GroupProgress>) {
         let session = self.evaluator.session.clone();
-        if run_while_member(&session, held.membership, self.begin(held), |_| ready(())).await != Some(true) {
+        if run_while_member(&session, owned.membership, self.begin(owned), |_| ready(())).await != Some(true)
+        {
             return;
         }
         let former = self.evaluator.former_progress;
@@ -222,14 +223,14 @@ impl GroupWorker {
             former,
             self.gaps.running_since_ms(),
         ));
-        let notices = self.evaluator.alerts.held_notices(held.membership);
-        let work = Box::pin(self.evaluate_and_keep_firing(held, &notices, progress));
-        run_while_member(&session, held.membership, work, |lapsed_for| notices.note_lapse(lapsed_for)).await;
+        let notices = self.evaluator.alerts.owned_notices(owned.membership);
+        let work = Box::pin(self.evaluate_and_keep_firing(owned, &notices, progress));
+        run_while_member(&session, owned.membership, work, |lapsed_for| notices.note_lapse(lapsed_for)).await;
     }
 
     /// Takes over the former holder's state; `false` when the group is no longer this ruler's.
-    async fn begin(&mut self, held: &GroupLease) -> bool {
-        while let Err(error) = self.load_state(held.epoch).await {
+    async fn begin(&mut self, owned: &GroupLease) -> bool {
+        while let Err(error) = self.load_state(owned.epoch).await {
             info!(
                 lease = self.lease,
                 error = chain(&error),
@@ -237,8 +238,8 @@ impl GroupWorker {
             );
             tokio::time::sleep(RETRY_PAUSE).await;
             let assignment =
-                self.assignment_of(&self.evaluator.session.state(), held.membership, &held.left_over_among);
-            if assignment != GroupAssignment::Hold(held.epoch) {
+                self.assignment_of(&self.evaluator.session.state(), owned.membership, &owned.left_over_among);
+            if assignment != GroupAssignment::Hold(owned.epoch) {
                 return false;
             }
         }
@@ -252,8 +253,8 @@ impl GroupWorker {
 
     async fn evaluate_and_keep_firing(
         &mut self,
-        held: &GroupLease,
-        notices: &HeldNotices,
+        owned: &GroupLease,
+        notices: &OwnedNotices,
         progress: &mut GroupProgress,
     ) {
         let catch_up = self.catch_up.clone().run();
@@ -261,7 +262,7 @@ impl GroupWorker {
         let GroupEvaluator { session, status, .. } = &self.evaluator;
         let late_input = self.late_input.clone().show(session.clone(), status.clone(), progress.since_ms());
         tokio::select! {
-            () = self.follow_schedule(held, progress) => {}
+            () = self.follow_schedule(owned, progress) => {}
             never = notices.keep_firing() => match never {},
             never = catch_up => match never {},
             never = late_input => match never {},
@@ -270,7 +271,7 @@ impl GroupWorker {
     }
 
     /// Evaluates the group whenever it is due, until it is lost, or handed over between two evaluations.
-    async fn follow_schedule(&mut self, held: &GroupLease, progress: &mut GroupProgress) {
+    async fn follow_schedule(&mut self, owned: &GroupLease, progress: &mut GroupProgress) {
         let mut wait = self.scraper_wait.for_group(&self.evaluator, self.schedule, progress.next_ms());
         loop {
             let (eval_ms, skipped) = tokio::select! {
@@ -278,7 +279,7 @@ impl GroupWorker {
                 biased;
                 // All leases end together with the membership, so none is given back.
                 () = self.stopping.cancelled() => return self.evaluator.alerts.hand_over(progress.hand_over()).await,
-                give_back = self.until_not_held(held) => {
+                give_back = self.until_not_owned(owned) => {
                     if let Some(epoch) = give_back {
                         self.evaluator.alerts.hand_over(progress.hand_over()).await;
                         self.give_back(epoch).await;
@@ -287,7 +288,7 @@ impl GroupWorker {
                 }
                 due = async { wait_until_due(self.schedule, wait.postpone(progress.next_ms()).await).await } => due,
             };
-            if let Err(GroupLost) = self.evaluate(held, progress, eval_ms, skipped).await {
+            if let Err(GroupLost) = self.evaluate(owned, progress, eval_ms, skipped).await {
                 return;
             }
         }
@@ -295,7 +296,7 @@ impl GroupWorker {
 
     async fn evaluate(
         &mut self,
-        held: &GroupLease,
+        owned: &GroupLease,
         progress: &mut GroupProgress,
         eval_ms: TimestampMs,
         skipped: u64,
@@ -307,7 +308,7 @@ impl GroupWorker {
             .state()
             .leases
             .get(&self.lease)
-            .is_none_or(|lease| lease.epoch != held.epoch)
+            .is_none_or(|lease| lease.epoch != owned.epoch)
         {
             return Err(GroupLost);
         }
@@ -315,22 +316,22 @@ impl GroupWorker {
         tokio::time::sleep(self.schedule.time_to_scrapes(eval_ms, TimestampMs::now())).await;
         self.evaluator.metrics.iterations.inc_by(skipped + 1);
         self.evaluator.metrics.missed.inc_by(skipped);
-        let missed_rules = self.evaluator.evaluate(eval_ms, held.membership).await?;
+        let missed_rules = self.evaluator.evaluate(eval_ms, owned.membership).await?;
         self.evaluator.alerts.commit_progress(progress.finish(missed_rules)).await;
         Ok(())
     }
 
     /// Returns `None` once another ruler has the lease, or the lease's epoch once it should be given back.
-    async fn until_not_held(&self, held: &GroupLease) -> Option<Epoch> {
+    async fn until_not_owned(&self, owned: &GroupLease) -> Option<Epoch> {
         let state = self
             .wait_for_state(|state| {
                 !matches!(
-                    self.assignment_of(state, held.membership, &held.left_over_among),
+                    self.assignment_of(state, owned.membership, &owned.left_over_among),
                     GroupAssignment::Hold(_)
                 )
             })
             .await;
-        match self.assignment_of(&state, held.membership, &held.left_over_among) {
+        match self.assignment_of(&state, owned.membership, &owned.left_over_among) {
             GroupAssignment::GiveBack(epoch) => Some(epoch),
             _ => None,
         }

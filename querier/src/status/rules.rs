@@ -78,7 +78,7 @@ impl RulersPort {
             let index = *indexes.entry((group.file.clone(), group.name.clone())).or_insert(found.len());
             match found.get_mut(index) {
                 Some(known) => {
-                    if group.held {
+                    if group.owned {
                         std::mem::swap(known, &mut group);
                     }
                     // An earlier holder still knows which evaluations it gave up.
@@ -104,7 +104,7 @@ impl RulersPort {
             );
         }
         // With a majority, a group is without a ruler only while it changes hands.
-        let is_any_idle = groups.iter().any(|group| !group.held && !group.rules.is_empty());
+        let is_any_idle = groups.iter().any(|group| !group.owned && !group.rules.is_empty());
         (is_any_idle && self.session.membership().is_none()).then(|| {
             "partial result: rules are not evaluated without a majority of the ingesters, so their alerts are missing".to_owned()
         })

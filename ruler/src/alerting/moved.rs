@@ -21,9 +21,9 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::held_rule::{RuleState, StoredRule, load_in_parts, split_into_parts};
 use super::namesakes::{FORMER_NAMESAKES_MAX, list_alerting, list_ids, make_id, match_stored_ids};
-use super::{GroupAlerts, HeldAlerts, SharedAlerts, commit_error, report_ends};
+use super::owned_rule::{RuleState, StoredRule, load_in_parts, split_into_parts};
+use super::{GroupAlerts, OwnedAlerts, SharedAlerts, commit_error, report_ends};
 use crate::alert_copy::AlertStateCopy;
 use crate::expression::RuleExpression;
 use crate::gaps::DataGaps;
@@ -96,9 +96,9 @@ impl FormerRules {
         if session.state().leases.contains_key(lease) {
             return Ok(false);
         }
-        let held = session.take_lease(lease).await?;
-        let changed = change(GroupRight { group: lease.to_owned(), epoch: held.fence.epoch }).await;
-        changed.and(session.release_lease(&held.fence).await).map(|()| true)
+        let taken = session.take_lease(lease).await?;
+        let changed = change(GroupRight { group: lease.to_owned(), epoch: taken.fence.epoch }).await;
+        changed.and(session.release_lease(&taken.fence).await).map(|()| true)
     }
 
     /// Returns the former rules whose namesakes have `name` as their first id.
@@ -208,7 +208,7 @@ impl GroupAlerts {
         found: &[FoundAlert],
         text_memory: &TextMemory,
     ) -> Result<(), RulerError> {
-        if !self.held.is_in_state {
+        if !self.owned.is_in_state {
             return Ok(());
         }
         for former in self.former.find(name, &self.session).await {
@@ -241,7 +241,7 @@ impl GroupAlerts {
     /// Gives the alerts of removed rules an end; the next evaluation updates the alert state.
     pub(crate) fn expire_removed_rules(&self) {
         let can_expire =
-            self.held.is_in_state && self.session.state().level >= ClusterLevel::HEARTBEAT_LIFETIME;
+            self.owned.is_in_state && self.session.state().level >= ClusterLevel::HEARTBEAT_LIFETIME;
         let end_ms = TimestampMs::now() + self.expiry_delay_ms();
         for (_, state) in self.list_removed_rules() {
             let RuleState::Loaded(alerts) = state else { continue };
@@ -255,7 +255,7 @@ impl GroupAlerts {
 
     fn list_removed_rules(&self) -> Vec<(RuleId, RuleState)> {
         let configured: BTreeSet<&RuleId> = self.rule_ids.values().collect();
-        let removed = self.held.rules.iter().filter(|(id, _)| !configured.contains(id));
+        let removed = self.owned.rules.iter().filter(|(id, _)| !configured.contains(id));
         removed.map(|(id, rule)| (*id, rule.state())).collect()
     }
 
@@ -283,7 +283,7 @@ impl GroupAlerts {
         self.commit(id, alerts, eval_ms).await?;
         alerts.lock().release_news();
         let Some(change) = alerts.lock().last_evaluation(id) else {
-            self.held.rules.remove(&id);
+            self.owned.rules.remove(&id);
             return Ok(());
         };
         // The end of a heartbeat follows from this time, and notifiers must arrive at the same one.
@@ -303,17 +303,17 @@ impl GroupAlerts {
                 part.clear();
                 self.commit(id, &Arc::new(Mutex::new(part)), eval_ms).await?;
             }
-            self.held.rules.remove(&id);
+            self.owned.rules.remove(&id);
         }
         Ok(())
     }
 
     /// Lets the alerts of a removed group expire. Returns whether the group stays in the alert state, for [`GroupAlerts::drop_expired`].
-    pub(crate) async fn retire(&mut self, held: HeldAlerts) -> bool {
-        if held.epoch.is_none() || !self.has_alert_state() {
+    pub(crate) async fn retire(&mut self, owned: OwnedAlerts) -> bool {
+        if owned.epoch.is_none() || !self.has_alert_state() {
             return false;
         }
-        self.held = held;
+        self.owned = owned;
         self.rule_ids.clear();
         self.expire_removed_rules();
         let stays = self.commit_retirement().await.unwrap_or_else(|error| {
@@ -324,13 +324,13 @@ impl GroupAlerts {
             );
             true
         });
-        self.held = HeldAlerts::default();
+        self.owned = OwnedAlerts::default();
         stays
     }
 
     async fn commit_retirement(&mut self) -> Result<bool, RulerError> {
         self.commit_removed_rules(TimestampMs::now()).await?;
-        if !self.held.rules.is_empty() {
+        if !self.owned.rules.is_empty() {
             return Ok(true);
         }
         // A group that was begun before the level rose may be in the state only for its progress, or not at all.
@@ -357,10 +357,10 @@ impl GroupAlerts {
     }
 
     async fn drop_under_lease(&self, lease: String, retired_ms: TimestampMs) -> Result<(), SessionError> {
-        let held = self.session.take_lease(&lease).await?;
+        let taken = self.session.take_lease(&lease).await?;
         let dropped =
-            self.drop_unless_renewed(GroupRight { group: lease, epoch: held.fence.epoch }, retired_ms).await;
-        dropped.and(self.session.release_lease(&held.fence).await)
+            self.drop_unless_renewed(GroupRight { group: lease, epoch: taken.fence.epoch }, retired_ms).await;
+        dropped.and(self.session.release_lease(&taken.fence).await)
     }
 
     async fn drop_unless_renewed(

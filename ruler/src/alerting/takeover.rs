@@ -13,8 +13,8 @@ use session::SessionError;
 use storage::{MemoryPool, ReaderClass};
 use tracing::warn;
 
-use super::held_rule::{HeldRule, RuleState, load_in_parts};
-use super::{GroupAlerts, HeldAlerts, namesakes};
+use super::owned_rule::{OwnedRule, RuleState, load_in_parts};
+use super::{GroupAlerts, OwnedAlerts, namesakes};
 use crate::RulerError;
 use crate::group::memory::estimate_loaded_bytes;
 use crate::status::AlertCounts;
@@ -29,23 +29,23 @@ impl GroupAlerts {
         epoch: Epoch,
     ) -> Result<Option<RecordingProgress>, SessionError> {
         self.gaps.inherit(&self.session).await;
-        let mut held = HeldAlerts { epoch: Some(epoch), ..HeldAlerts::default() };
+        let mut owned = OwnedAlerts { epoch: Some(epoch), ..OwnedAlerts::default() };
         let mut progress = None;
         // A group without alerting rules may have had some, and has its progress in the alert state.
         let has_alerts = namesakes::list_alerting(&self.group).next().is_some();
         if self.has_progress() || (has_alerts && self.has_alert_state()) {
             let lease = self.group.lease();
-            held.gap = self.gaps.find_unwatched(&self.session.read_group_times(&lease).await?);
+            owned.gap = self.gaps.find_unwatched(&self.session.read_group_times(&lease).await?);
             // The gap stays visible in the state, since yet another ruler may get the group before its first evaluation.
-            self.take_state(epoch, held.gap.map_or_else(TimestampMs::now, |gap| gap.start)).await?;
+            self.take_state(epoch, owned.gap.map_or_else(TimestampMs::now, |gap| gap.start)).await?;
             let known = self.former.alert_state.read_if_followed().await.unwrap_or_default();
             // Only a read after the take is sure to have all commands of the former holder.
             let state = self.session.read_alerts(&lease, &known).await?;
-            held.rules = state.rules().iter().map(|(id, rule)| (*id, HeldRule::from_state(rule))).collect();
-            held.is_in_state = true;
+            owned.rules = state.rules().iter().map(|(id, rule)| (*id, OwnedRule::from_state(rule))).collect();
+            owned.is_in_state = true;
             progress = state.progress();
         }
-        self.held = held;
+        self.owned = owned;
         self.assign_ids();
         Ok(progress)
     }
@@ -53,12 +53,12 @@ impl GroupAlerts {
     /// Commits where the next ruler continues, and that the group was watched until now.
     pub(crate) async fn hand_over(&mut self, progress: Option<RecordingProgress>) {
         self.commit_progress(progress).await;
-        let mut rules = self.held.rules.values();
+        let mut rules = self.owned.rules.values();
         let has_alerts =
             rules.any(|rule| rule.may_have(AlertState::Firing) || rule.may_have(AlertState::Pending));
         // A gap that no result has followed yet is left for the next ruler to find.
-        let evaluated_ms = self.held.rules.values().filter_map(HeldRule::evaluated_ms).max();
-        if has_alerts && self.held.gap.is_none_or(|gap| evaluated_ms > Some(gap.start)) {
+        let evaluated_ms = self.owned.rules.values().filter_map(OwnedRule::evaluated_ms).max();
+        if has_alerts && self.owned.gap.is_none_or(|gap| evaluated_ms > Some(gap.start)) {
             self.notices.renew_in_state(self.right().epoch).await;
         }
     }
@@ -86,7 +86,7 @@ impl GroupAlerts {
     /// Loads the rules that fit, the smallest first. Returns the series of their alerts by rule index; removed rules have none.
     pub(crate) fn load_smallest_first(&self, pool: &Arc<MemoryPool>) -> Vec<(Option<usize>, Vec<LabelSet>)> {
         let mut by_size: Vec<(u64, RuleId)> = Vec::new();
-        for (id, rule) in &self.held.rules {
+        for (id, rule) in &self.owned.rules {
             if let RuleState::Stored(stored) = rule.state() {
                 by_size.push((estimate_loaded_bytes(&stored.state, 0), *id));
             }
@@ -95,7 +95,7 @@ impl GroupAlerts {
         let mut series_by_rule = Vec::new();
         for (_, id) in by_size {
             // Each of the remaining rules tries again at its evaluations, and reports the error there.
-            let Ok(series) = self.load(&self.held.rules[&id], pool) else { break };
+            let Ok(series) = self.load(&self.owned.rules[&id], pool) else { break };
             series_by_rule.push((self.find_index(id), series));
         }
         series_by_rule
@@ -116,7 +116,7 @@ impl GroupAlerts {
     /// Counts the alerts of the rule at an index that wait for memory.
     pub(crate) fn count_unloaded(&self, index: usize) -> AlertCounts {
         let mut counts = AlertCounts::default();
-        let Some(RuleState::Stored(stored)) = self.find_rule(index).map(HeldRule::state) else {
+        let Some(RuleState::Stored(stored)) = self.find_rule(index).map(OwnedRule::state) else {
             return counts;
         };
         for part in load_in_parts(&stored.state) {
@@ -128,7 +128,7 @@ impl GroupAlerts {
         counts
     }
 
-    fn load(&self, rule: &HeldRule, pool: &Arc<MemoryPool>) -> Result<Vec<LabelSet>, RulerError> {
+    fn load(&self, rule: &OwnedRule, pool: &Arc<MemoryPool>) -> Result<Vec<LabelSet>, RulerError> {
         let RuleState::Stored(stored) = rule.state() else { return Ok(Vec::new()) };
         let mut reservation = pool.query_for(ReaderClass::Rule, u64::MAX, None).empty();
         reservation
@@ -136,7 +136,7 @@ impl GroupAlerts {
             .map_err(|source| RulerError::TakeoverMemory { alerts: stored.state.alerts.len(), source })?;
         let mut alerts = RuleAlerts::from_state(&stored.state);
         alerts.note_takeover();
-        if let Some(gap) = self.held.gap {
+        if let Some(gap) = self.owned.gap {
             alerts.note_gap(gap);
         }
         let series = alerts.series().into_iter().map(|(labels, _)| labels).collect();

@@ -34,7 +34,7 @@ const WRITE_DELAY_MAX: Duration = Duration::from_millis(250);
 /// With this many series, those that wait for the results of other rules are appended at once.
 const WAITING_SERIES_MAX: usize = 10_000;
 
-/// The group is no longer held here.
+/// The group is no longer owned here.
 pub(crate) struct GroupLost;
 
 /// The outcome of the rules of one evaluation.

@@ -42,7 +42,7 @@ async fn an_alarm_stays_undecided_until_the_next_ruler_has_evaluated_the_group()
     let (second, ruler) = bench.start("second").await;
     pass_seconds(30).await;
     let group = ruler.groups().remove(0);
-    assert!(group.held && group.last_evaluation_ms.is_none(), "{group:?}");
+    assert!(group.owned && group.last_evaluation_ms.is_none(), "{group:?}");
     assert_eq!(list_texts("NornRulesFailing"), [""]);
     assert_eq!(list_texts("NornRulesNotEvaluated"), [""]);
 

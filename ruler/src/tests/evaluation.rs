@@ -34,7 +34,7 @@ async fn rules_of_a_group_run_one_after_another_on_aligned_times() {
     }
     assert!(times.iter().all(|time| (time - times[0]) % 1000 == 0), "{times:?}");
     assert!(times.is_sorted_by(|a, b| a < b), "{times:?}");
-    let [GroupStatus { name, held: true, last_evaluation_ms: Some(_), rules, .. }] = &ruler.groups()[..]
+    let [GroupStatus { name, owned: true, last_evaluation_ms: Some(_), rules, .. }] = &ruler.groups()[..]
     else {
         panic!("{:?}", ruler.groups())
     };

@@ -91,7 +91,7 @@ async fn an_unavailable_recording_rule_holds_the_alerts_of_its_readers_on_all_ru
     assert_eq!(list_firing(&both), held, "a rule's own error holds nothing");
     assert!(both.iter().all(|ruler| !list_firing(&[ruler]).is_empty()), "each ruler has readers");
 
-    let records_first = first_ruler.groups()[0].held;
+    let records_first = first_ruler.groups()[0].owned;
     let [(leaving, leaving_ruler), (staying, ruler)] = if records_first {
         [(first, first_ruler), (second, second_ruler)]
     } else {

@@ -28,7 +28,7 @@ async fn each_group_has_one_ruler_and_a_group_of_a_dead_one_gets_another() {
     let holders: std::collections::BTreeSet<_> = state.leases.values().map(|lease| lease.holder).collect();
     assert_eq!(holders.len(), 2, "groups fall to both rulers");
     stop(first).await;
-    assert!(first_ruler.groups().iter().all(|group| !group.held));
+    assert!(first_ruler.groups().iter().all(|group| !group.owned));
     within_deadline(
         bench
             .control

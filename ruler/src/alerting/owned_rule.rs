@@ -1,4 +1,4 @@
-//! The one state that a ruler has of each alerting rule that it holds.
+//! The one state that a ruler has of each alerting rule that it owns.
 
 use std::sync::{Arc, OnceLock};
 
@@ -14,9 +14,9 @@ pub(crate) const PART_ALERTS_MAX: usize = 256;
 /// Shared with work on the CPU pool, which continues even if its caller is dropped.
 pub(crate) type SharedAlerts = Arc<Mutex<RuleAlerts>>;
 
-/// One alerting rule of a group that this ruler holds.
+/// One alerting rule of a group that this ruler owns.
 #[derive(Clone)]
-pub(crate) struct HeldRule {
+pub(crate) struct OwnedRule {
     /// Distinguishes rules with the same name and labels; `None` if the alert state has no expression for the rule.
     pub(super) expression: Option<RuleExpression>,
     /// Whether its alerts were looked for in former groups under this lease.
@@ -40,7 +40,7 @@ pub(super) struct StoredRule {
     pub(super) expires_at_ms: OnceLock<TimestampMs>,
 }
 
-impl HeldRule {
+impl OwnedRule {
     pub(super) fn without_alerts() -> Self {
         Self::new(None, RuleState::Loaded(SharedAlerts::default()))
     }
