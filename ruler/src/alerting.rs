@@ -39,6 +39,7 @@ use crate::expand::TemplateExpander;
 use crate::failed_recordings::FailedRecordings;
 use crate::gaps::DataGaps;
 use crate::group::memory::TextMemory;
+use crate::groups::WorkerPorts;
 use crate::load::LoadedGroup;
 use crate::metrics::AlertMetrics;
 use crate::notices::{GroupNotices, OwnedNotices};
@@ -98,25 +99,18 @@ pub(crate) struct AlertEvaluation {
 }
 
 impl GroupAlerts {
-    pub(crate) fn new(
-        context: ServiceContext,
-        notices: GroupNotices,
-        gaps: DataGaps,
-        recordings: Arc<FailedRecordings>,
-        former: Arc<FormerRules>,
-        metrics: AlertMetrics,
-    ) -> Self {
+    pub(crate) fn new(notices: GroupNotices, ports: &WorkerPorts) -> Self {
         let GroupNotices { group, session, settings, .. } = notices.clone();
         Self {
-            context,
+            context: ports.context.clone(),
             group,
             session,
             notices,
-            gaps,
-            recordings,
-            former,
+            gaps: ports.gaps.clone(),
+            recordings: Arc::clone(&ports.recordings),
+            former: Arc::clone(&ports.former_rules),
             settings,
-            metrics,
+            metrics: ports.metrics.alerts.clone(),
             rule_ids: BTreeMap::new(),
             owned: OwnedAlerts::default(),
             eval_times_committed_ms: TimestampMs::ZERO,
@@ -231,7 +225,7 @@ impl GroupAlerts {
         let expander = TemplateExpander {
             rule: rule.clone(),
             external_labels: session::external_labels(&self.session.state()),
-            external_url: self.external_url(),
+            external_url: self.settings.url_in(&self.session.state()),
             eval_ms,
             metrics: self.metrics.templates.clone(),
             memory: Some(Arc::clone(text_memory)),
@@ -381,10 +375,6 @@ impl GroupAlerts {
             outdated_ms: long_gap.map(|gap| gap.start),
             right: (membership, self.right().epoch),
         }
-    }
-
-    fn external_url(&self) -> String {
-        self.settings.url_in(&self.session.state())
     }
 }
 

@@ -35,16 +35,9 @@ pub(crate) type RulePosition = (String, usize);
 /// What one ruler knows about the recording rules of all rulers.
 #[derive(Default)]
 pub(crate) struct FailedRecordings {
-    evaluations: Mutex<HashMap<RulePosition, LastEvaluation>>,
+    evaluations: Mutex<HashMap<RulePosition, RecordingOutcome>>,
     /// The alerting rules that depend on failed recording rules.
     losses: Mutex<HashMap<RulePosition, InputLoss>>,
-}
-
-#[derive(Clone, Copy)]
-struct LastEvaluation {
-    eval_ms: TimestampMs,
-    /// The time of its last result; `None` once the rule has recovered.
-    failing_since_ms: Option<TimestampMs>,
 }
 
 impl FailedRecordings {
@@ -59,8 +52,10 @@ impl FailedRecordings {
         let mut evaluations = self.evaluations.lock();
         let since_ms = evaluations.get(&rule).and_then(|last| last.failing_since_ms);
         if is_missed || since_ms.is_some() {
-            let failing_since_ms = is_missed.then_some(since_ms.unwrap_or(former_ms));
-            evaluations.insert(rule, LastEvaluation { eval_ms, failing_since_ms });
+            let failing_since_ms = is_missed.then_some(since_ms.unwrap_or(former_ms.0));
+            let (lease, index) = (rule.0.clone(), rule.1 as u64);
+            let outcome = RecordingOutcome { lease, index, evaluated_ms: eval_ms.0, failing_since_ms };
+            evaluations.insert(rule, outcome);
         }
     }
 
@@ -77,13 +72,7 @@ impl FailedRecordings {
 
     /// Returns what other rulers need to know.
     pub(crate) fn list_outcomes(&self) -> Vec<RecordingOutcome> {
-        let to_wire = |((lease, index), last): (&RulePosition, &LastEvaluation)| RecordingOutcome {
-            lease: lease.clone(),
-            index: *index as u64,
-            evaluated_ms: last.eval_ms.0,
-            failing_since_ms: last.failing_since_ms.map(|since_ms| since_ms.0),
-        };
-        self.evaluations.lock().iter().map(to_wire).collect()
+        self.evaluations.lock().values().cloned().collect()
     }
 
     /// Keeps the gaps current until it is dropped.
@@ -109,14 +98,10 @@ impl FailedRecordings {
 
     fn merge(&self, outcomes: Vec<RecordingOutcome>) {
         let mut evaluations = self.evaluations.lock();
-        for outcome in outcomes {
-            let theirs = LastEvaluation {
-                eval_ms: TimestampMs(outcome.evaluated_ms),
-                failing_since_ms: outcome.failing_since_ms.map(TimestampMs),
-            };
-            let ours = evaluations.entry((outcome.lease, outcome.index as usize)).or_insert(theirs);
-            if theirs.eval_ms > ours.eval_ms {
-                *ours = theirs;
+        for theirs in outcomes {
+            let rule = (theirs.lease.clone(), theirs.index as usize);
+            if evaluations.get(&rule).is_none_or(|ours| ours.evaluated_ms < theirs.evaluated_ms) {
+                evaluations.insert(rule, theirs);
             }
         }
     }
@@ -127,10 +112,11 @@ impl FailedRecordings {
         let mut evaluations = self.evaluations.lock();
         evaluations.retain(|_, last| {
             let kept_ms = if last.failing_since_ms.is_some() { tolerance_ms } else { RECOVERY_KEPT_MS };
-            now_ms.ms_since(last.eval_ms) <= kept_ms
+            now_ms.ms_since(TimestampMs(last.evaluated_ms)) <= kept_ms
         });
-        let failures =
-            evaluations.iter().filter_map(|(rule, last)| Some((rule.clone(), last.failing_since_ms?)));
+        let failures = evaluations
+            .iter()
+            .filter_map(|(rule, last)| Some((rule.clone(), TimestampMs(last.failing_since_ms?))));
         failures.filter(|(_, since_ms)| now_ms.ms_since(*since_ms) <= tolerance_ms).collect()
     }
 }

@@ -331,8 +331,7 @@ impl GroupWorkers {
         status: &SharedStatus,
         config: &RulerConfig,
     ) -> GroupWorker {
-        let WorkerPorts { context, appender, metrics, senders, gaps, tenants, former_rules, .. } =
-            &self.ports;
+        let WorkerPorts { context, appender, metrics, senders, gaps, tenants, .. } = &self.ports;
         let queriers = LiveQueriers {
             timed_out: Arc::default(),
             backlog: Arc::clone(&self.ports.backlog),
@@ -348,14 +347,7 @@ impl GroupWorkers {
             senders: Arc::clone(senders),
             settings: config.alerts.clone(),
         };
-        let alerts = GroupAlerts::new(
-            context.clone(),
-            notices,
-            gaps.clone(),
-            Arc::clone(&self.ports.recordings),
-            Arc::clone(former_rules),
-            metrics.alerts.clone(),
-        );
+        let alerts = GroupAlerts::new(notices, &self.ports);
         let schedule = GroupSchedule::new(&group.file, &group.name, group.interval_ms);
         let endings = GroupEndings {
             group: Arc::clone(group),

@@ -172,9 +172,7 @@ impl OwnedNotices {
         loop {
             for (index, rule) in self.list_current_rules() {
                 if rule.evaluated_ms() < Some(TimestampMs::now() - interval_ms - check_ms) {
-                    self.notices
-                        .resend(*index, |after, end_ms| rule.prolong(after, end_ms), validity_ms, &right)
-                        .await;
+                    self.resend(*index, rule, validity_ms, &right).await;
                 }
             }
             tokio::time::sleep(Duration::from_millis(check_ms as u64)).await;
@@ -210,15 +208,12 @@ impl OwnedNotices {
         let mut rules = self.list_current_rules();
         rules.sort_by_key(|(_, rule)| rule.loaded().is_some());
         for (index, rule) in rules {
-            self.notices
-                .resend(
-                    *index,
-                    |after, end_ms| rule.prolong(after, end_ms),
-                    UNRENEWED_ALERT_MS,
-                    &SendRight::Anyone,
-                )
-                .await;
+            self.resend(*index, rule, UNRENEWED_ALERT_MS, &SendRight::Anyone).await;
         }
+    }
+
+    async fn resend(&self, index: usize, rule: &OwnedRule, validity_ms: i64, right: &SendRight) {
+        self.notices.resend(index, |after, end_ms| rule.prolong(after, end_ms), validity_ms, right).await;
     }
 
     /// Returns the rules that have a result which is not outdated.

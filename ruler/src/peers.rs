@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::{ClusterMember, MemberRole};
+use cluster::MemberRole;
 use futures::future::join_all;
 use proto::connect::MESSAGE_BYTES_MAX;
 use proto::rules::rules_client::RulesClient;
@@ -26,17 +26,11 @@ pub(crate) async fn ask_for_recordings(session: &KnownSession) -> Vec<RecordingO
 async fn ask_all(session: &KnownSession, request: GroupsRequest) -> Vec<GroupsResponse> {
     let state = session.state();
     let others = state.live(MemberRole::Ruler).filter(|ruler| ruler.name != session.config().name);
-    let calls: Vec<_> = others.map(|ruler| ask(session, ruler, request)).collect();
-    join_all(calls).await.into_iter().flatten().collect()
-}
-
-async fn ask(
-    session: &KnownSession,
-    ruler: &ClusterMember,
-    request: GroupsRequest,
-) -> Option<GroupsResponse> {
-    let channel = session.connector().channel(&ruler.grpc_address).ok()?;
-    let mut client = RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let response = tokio::time::timeout(PEER_TIMEOUT, client.groups(request)).await;
-    Some(response.ok()?.ok()?.into_inner())
+    let calls = others.map(|ruler| async move {
+        let channel = session.connector().channel(&ruler.grpc_address).ok()?;
+        let mut client = RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let response = tokio::time::timeout(PEER_TIMEOUT, client.groups(request)).await;
+        Some(response.ok()?.ok()?.into_inner())
+    });
+    join_all(calls.collect::<Vec<_>>()).await.into_iter().flatten().collect()
 }

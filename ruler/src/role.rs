@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use access::FollowedTenants;
 use access::NamespaceOwner;
+use futures::FutureExt as _;
+use futures::future::join;
 use operator::OperatorFollower;
 use parking_lot::Mutex;
 use proto::connect::MESSAGE_BYTES_MAX;
@@ -150,40 +152,18 @@ impl RulerRole {
         let session = Arc::clone(&groups.ports.session);
         let start = move |session| groups.start_waiting(&session);
         self.context.spawn("start of rule groups", session.start_when_known(self.context.shutdown(), start));
-        let groups = Arc::clone(&self.groups);
-        let shutdown = self.context.shutdown();
-        self.context.spawn("ruler's alarms", async move {
-            shutdown
-                .run_until_cancelled(futures::future::join(checks::run(&groups), outage::run(&groups)))
-                .await;
-            Ok::<(), RulerError>(())
+        self.spawn_loop("ruler's alarms", |groups| async move {
+            join(checks::run(&groups), outage::run(&groups)).await
         });
-        let groups = Arc::clone(&self.groups);
-        let shutdown = self.context.shutdown();
-        self.context.spawn("late input of rules", async move {
-            let watch = async { groups.ports.arrivals.watch(&groups.ports.session.known().await).await };
-            shutdown.run_until_cancelled(watch).await;
-            Ok::<(), RulerError>(())
+        self.spawn_loop("late input of rules", |groups| async move {
+            groups.ports.arrivals.watch(&groups.ports.session.known().await).await
         });
-        let groups = Arc::clone(&self.groups);
-        let shutdown = self.context.shutdown();
-        self.context.spawn("wait for scrapers", async move {
-            let WorkerPorts { session, scraper_wait, backlog, .. } = &groups.ports;
-            let waits = async {
-                let session = session.known().await;
-                futures::future::join(scraper_wait.run(&session), backlog.follow(&session)).await
-            };
-            shutdown.run_until_cancelled(waits).await;
-            Ok::<(), RulerError>(())
+        self.spawn_loop("wait for scrapers", |groups| async move {
+            let session = groups.ports.session.known().await;
+            join(groups.ports.scraper_wait.run(&session), groups.ports.backlog.follow(&session)).await
         });
-        let groups = Arc::clone(&self.groups);
-        let shutdown = self.context.shutdown();
-        self.context.spawn("holds and ends of alerts", async move {
-            let recordings = groups.ports.recordings.follow(&groups);
-            shutdown
-                .run_until_cancelled(futures::future::join(recordings, retire_abandoned_groups(&groups)))
-                .await;
-            Ok::<(), RulerError>(())
+        self.spawn_loop("holds and ends of alerts", |groups| async move {
+            join(groups.ports.recordings.follow(&groups), retire_abandoned_groups(&groups)).await
         });
         if self.sources.includes_uploads {
             let following = uploads::follow(Arc::clone(&self.groups));
@@ -195,6 +175,12 @@ impl RulerRole {
         if let Some(operator) = self.sources.operator.clone() {
             self.follow_resources(operator);
         }
+    }
+
+    /// Spawns a worker that runs until shutdown.
+    fn spawn_loop<F: Future + Send + 'static>(&self, name: &'static str, run: fn(Arc<GroupWorkers>) -> F) {
+        let work = self.context.shutdown().run_until_cancelled_owned(run(Arc::clone(&self.groups)));
+        self.context.spawn(name, work.map(|_| Ok::<(), RulerError>(())));
     }
 
     /// Spawns the worker that keeps the groups in line with the `PrometheusRule`s.

@@ -280,11 +280,7 @@ impl SharedStatus {
         rule.last_error = error.unwrap_or_default();
     }
 
-    pub(crate) fn note_alerts(&self, index: usize, alerts: Vec<(LabelSet, RuleAlert)>) {
-        self.note_all_alerts(index, alerts, AlertCounts::default());
-    }
-
-    pub(crate) fn note_all_alerts(
+    pub(crate) fn note_alerts(
         &self,
         index: usize,
         loaded: Vec<(LabelSet, RuleAlert)>,

@@ -93,8 +93,7 @@ impl GroupWorker {
         if let Some(progress) = progress {
             self.evaluator.former_progress = progress.hand_over();
         }
-        let was_owned = self.evaluator.status.get().owned;
-        if was_owned {
+        if self.evaluator.status.get().owned {
             self.evaluator.metrics.owned.dec();
             self.evaluator.status.set_owned(false);
         }

@@ -347,20 +347,14 @@ impl GroupAlerts {
         let retired_ms = TimestampMs::now();
         tokio::time::sleep(Duration::from_millis(self.expiry_delay_ms() as u64)).await;
         let lease = self.group.lease();
-        // The group is back, or a ruler that has not reloaded yet has it. That one will retire it in turn.
-        if self.former.is_configured(&lease) || self.session.state().leases.contains_key(&lease) {
+        if self.former.is_configured(&lease) {
             return;
         }
-        if let Err(error) = self.drop_under_lease(lease, retired_ms).await {
+        // A ruler that has not reloaded yet may have the group. That one will retire it in turn.
+        let drop = |right| self.drop_unless_renewed(right, retired_ms);
+        if let Err(error) = self.former.change_if_free(&lease, &self.session, drop).await {
             warn!(group = self.group.name, %error, "cannot delete the alert state of a removed rule group");
         }
-    }
-
-    async fn drop_under_lease(&self, lease: String, retired_ms: TimestampMs) -> Result<(), SessionError> {
-        let taken = self.session.take_lease(&lease).await?;
-        let dropped =
-            self.drop_unless_renewed(GroupRight { group: lease, epoch: taken.fence.epoch }, retired_ms).await;
-        dropped.and(self.session.release_lease(&taken.fence).await)
     }
 
     async fn drop_unless_renewed(

@@ -26,6 +26,7 @@ use crate::RulerError;
 use crate::load::LoadedGroup;
 use crate::query::{LiveQueriers, QuerySample, ResultNotes};
 use crate::recorder::{RuleSeries, append};
+use crate::status::AlertCounts;
 
 /// How many queries of one group run at once.
 const QUERIES_AT_ONCE_MAX: usize = 4;
@@ -115,7 +116,7 @@ impl GroupEvaluator {
 
     /// Shows the alerts of a rule that has no result yet, after an edit or a takeover, or for lack of memory.
     pub(super) fn show_alerts(&self, index: usize) {
-        self.status.note_all_alerts(index, self.alerts.list_active(index), self.alerts.count_unloaded(index));
+        self.status.note_alerts(index, self.alerts.list_active(index), self.alerts.count_unloaded(index));
     }
 
     fn check_membership(&self, membership: LiveMembership) -> Result<(), GroupLost> {
@@ -176,10 +177,10 @@ impl GroupEvaluator {
             self.alerts.evaluate((index, rule), eval_ms, result, &self.queriers, &text_memory).await;
         if matches!(evaluation, Err(RulerError::Alerts(alerts::RuleError::Limit { .. }))) {
             // As in Prometheus, a rule above its `limit` loses all its alerts.
-            self.status.note_alerts(index, Vec::new());
+            self.status.note_alerts(index, Vec::new(), AlertCounts::default());
         }
         let evaluation = evaluation?;
-        self.status.note_alerts(index, evaluation.active);
+        self.status.note_alerts(index, evaluation.active, AlertCounts::default());
         self.alerts.send_alerts(index, eval_ms, membership).await;
         let series = evaluation.series.into_iter().map(|(labels, value)| (labels, SampleValue::Float(value)));
         Ok((series.collect(), evaluation.overflow))
