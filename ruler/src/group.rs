@@ -25,7 +25,7 @@ use self::open_series::OpenSeries;
 use self::run::EvaluationTotals;
 pub(crate) use self::run::GroupLost;
 use crate::RulerError;
-use crate::alerting::{GroupAlerts, HeldAlerts};
+use crate::alerting::{GroupAlerts, OwnedAlerts};
 use crate::endings::{GroupEndings, is_named_by};
 use crate::load::LoadedGroup;
 use crate::metrics::GroupMetrics;
@@ -44,6 +44,8 @@ pub(crate) struct GroupEvaluator {
     pub(crate) alerts: GroupAlerts,
     /// What the former ruler has left, or the worker before an edit.
     pub(crate) former_progress: Option<RecordingProgress>,
+    /// The last evaluation that has ended, here or at the former ruler.
+    last_eval_ms: Option<TimestampMs>,
     recorder: GroupRecorder,
     memory: Arc<MemoryPool>,
     /// By the index of their rule.
@@ -60,7 +62,7 @@ pub(crate) struct GroupEvaluator {
 pub(crate) struct WorkerState {
     /// Series that were written and have no staleness marker yet.
     pub(crate) series: HashSet<LabelSet>,
-    pub(crate) alerts: HeldAlerts,
+    pub(crate) alerts: OwnedAlerts,
     progress: Option<RecordingProgress>,
 }
 
@@ -86,6 +88,7 @@ impl GroupEvaluator {
             status,
             alerts,
             former_progress: None,
+            last_eval_ms: None,
             recorder,
             memory,
             open_series,
@@ -102,6 +105,7 @@ impl GroupEvaluator {
         self.inherited.clear();
         self.rules_to_look_up = (0..self.group.rules.len()).collect();
         drop(self.alerts.leave());
+        self.metrics.held_alerts.set(0);
         self.status.forget_alerts();
     }
 
@@ -118,6 +122,7 @@ impl GroupEvaluator {
 
     /// Returns the state for the group's next worker.
     pub(crate) fn leave(&mut self) -> WorkerState {
+        self.metrics.held_alerts.set(0);
         let inherited = std::mem::take(&mut self.inherited);
         let series = self.open_series.iter_mut().flat_map(OpenSeries::take_all).chain(inherited).collect();
         WorkerState { series, alerts: self.alerts.leave(), progress: self.former_progress }
@@ -128,7 +133,7 @@ impl GroupEvaluator {
     /// # Errors
     /// As [`GroupAlerts::take_over`].
     pub(crate) async fn begin(&mut self, epoch: Epoch) -> Result<(), SessionError> {
-        let is_edited = self.alerts.holds(epoch);
+        let is_edited = self.alerts.owns(epoch);
         if is_edited {
             // The group was edited, and the former worker has passed its alerts and series on.
             self.alerts.assign_ids();
@@ -141,6 +146,7 @@ impl GroupEvaluator {
                 }
             }
         }
+        self.last_eval_ms = self.former_progress.map(|progress| progress.complete_ms);
         // The first evaluation may be an interval away. Until then the alerts go on firing, unless they may be long over.
         if is_edited || self.alerts.find_long_gap().is_none() {
             (0..self.group.rules.len()).for_each(|index| self.show_alerts(index));
@@ -193,6 +199,7 @@ impl GroupEvaluator {
         for run in &group.inputs.independent {
             self.evaluate_run(run.clone(), eval_ms, membership, &mut totals).await?;
         }
+        self.last_eval_ms = Some(eval_ms);
         let failed: Vec<&RuleConfig> = totals.failed.iter().map(|index| &group.rules[*index]).collect();
         self.end_former_series(&failed, eval_ms).await;
         match self.alerts.commit_eval_times(eval_ms).await {
@@ -212,6 +219,7 @@ impl GroupEvaluator {
         let took = began.elapsed();
         self.status.note_group(began_ms, took);
         self.metrics.samples.set(totals.samples as i64);
+        self.metrics.held_alerts.set(self.status.count_held_alerts() as i64);
         self.metrics.last_evaluation.set(began_ms.seconds());
         self.metrics.last_duration.set(took.as_secs_f64());
         self.metrics.group_durations.observe(took.as_secs_f64());

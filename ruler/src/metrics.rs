@@ -50,12 +50,14 @@ service::metrics! {
         recordings_abandoned: Family<GroupLabel, Counter> = "norn_ruler_recordings_abandoned",
         /// Rules of a group that name a metric without any series, or whose last evaluation had a warning
         blind_rules: Family<GroupLabel, Gauge> = "norn_ruler_blind_rules",
+        /// Alerts of a group that fire only because their input was missing
+        held_alerts: Family<GroupLabel, Gauge> = "norn_ruler_held_alerts",
         /// The duration for a rule to execute.
         rule_durations: Histogram = "prometheus_rule_evaluation_duration_seconds" => Histogram::new(DURATION_BUCKETS),
         /// The duration of rule group evaluations.
         group_durations: Histogram = "prometheus_rule_group_duration_seconds" => Histogram::new(DURATION_BUCKETS),
         /// Rule groups that this process evaluates
-        held: Gauge = "norn_ruler_groups_held",
+        owned: Gauge = "norn_ruler_groups_held",
         /// Failures to find or to end the series that a rule group no longer writes
         pub(crate) failed_endings: Counter = "norn_ruler_series_endings_failed",
         pub(crate) alerts: AlertMetrics = group,
@@ -92,8 +94,9 @@ pub(crate) struct GroupMetrics {
     pub(crate) last_evaluation: Seconds,
     pub(crate) last_duration: Seconds,
     pub(crate) samples: Gauge,
-    /// How many groups this process holds; shared by all.
-    pub(crate) held: Gauge,
+    pub(crate) held_alerts: Gauge,
+    /// How many groups this process owns; shared by all.
+    pub(crate) owned: Gauge,
     pub(crate) rule_durations: Histogram,
     pub(crate) group_durations: Histogram,
 }
@@ -132,7 +135,7 @@ impl RulerMetrics {
         for seconds in [&self.last_evaluation, &self.last_duration, &self.interval] {
             seconds.remove(&label);
         }
-        for sizes in [&self.rules, &self.samples, &self.blind_rules] {
+        for sizes in [&self.rules, &self.samples, &self.blind_rules, &self.held_alerts] {
             sizes.remove(&label);
         }
     }
@@ -150,7 +153,8 @@ impl RulerMetrics {
             last_evaluation: self.last_evaluation.get_or_create(&label).clone(),
             last_duration: self.last_duration.get_or_create(&label).clone(),
             samples: self.samples.get_or_create(&label).clone(),
-            held: self.held.clone(),
+            held_alerts: self.held_alerts.get_or_create(&label).clone(),
+            owned: self.owned.clone(),
             rule_durations: self.rule_durations.clone(),
             group_durations: self.group_durations.clone(),
         }

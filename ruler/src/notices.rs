@@ -18,20 +18,20 @@ use alerts::{AlertCommand, AlertNotice, AlertState, GroupRight, RuleOptions};
 use cluster::{ClusterLevel, LeaseFence};
 use config::rules::AlertingRule;
 use model::{Epoch, LabelSet, TimestampMs};
+use proto::timers::{LEASE, UNRENEWED_ALERT_MS, USABLE_LEASE, fits};
 use session::{KnownSession, LiveMembership};
 use tracing::warn;
 
 use crate::AlertSettings;
-use crate::alerting::{HeldRule, SharedAlerts};
+use crate::alerting::{OwnedRule, SharedAlerts};
 use crate::expand::view_parameters;
 use crate::load::LoadedGroup;
 use crate::senders::{AlertSenders, SendRight};
 
-/// How long alerts keep firing after this process has lost the cluster, unless a successor updates them.
-const LAST_NOTICE_VALIDITY_MS: i64 = 3_600_000;
 /// How late a lapsed membership may be noticed for its alerts still to be sent one last time: the cluster gives the group to no
 /// other ruler before the lease has run out.
 const LAST_NOTICE_DELAY_MAX: Duration = Duration::from_secs(1);
+const _: () = assert!(fits(&[USABLE_LEASE, LAST_NOTICE_DELAY_MAX], LEASE));
 /// How often a group with firing alerts shows in the alert state that it has a ruler. Notifiers end the alerts of a group without one, and
 /// a ruler that starts later overestimates the gap since then by at most this much.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(10);
@@ -48,10 +48,10 @@ pub(crate) struct GroupNotices {
 }
 
 /// Sends the alerts of a group under one lease, beside its evaluations.
-pub(crate) struct HeldNotices {
+pub(crate) struct OwnedNotices {
     pub(crate) notices: GroupNotices,
     /// The alerting rules, each with its index in the group.
-    pub(crate) rules: Vec<(usize, HeldRule)>,
+    pub(crate) rules: Vec<(usize, OwnedRule)>,
     /// Results up to this time are from before a gap beyond the outage tolerance. Their alerts may be long over, and must not page again.
     pub(crate) outdated_ms: Option<TimestampMs>,
     pub(crate) right: (LiveMembership, Epoch),
@@ -92,7 +92,7 @@ impl GroupNotices {
     }
 
     /// Resends the firing alerts of the rule at `index`, with `endsAt` set to now plus `validity_ms`. `read_part`
-    /// returns the next part of those alerts, as [`HeldRule::prolong`] does.
+    /// returns the next part of those alerts, as [`OwnedRule::prolong`] does.
     pub(crate) async fn resend(
         &self,
         index: usize,
@@ -150,7 +150,7 @@ impl GroupNotices {
     }
 }
 
-impl HeldNotices {
+impl OwnedNotices {
     /// Keeps the alerts of rules without a result firing. Runs beside the evaluations until it is dropped.
     pub(crate) async fn keep_firing(&self) -> Infallible {
         if self.rules.is_empty() {
@@ -172,9 +172,7 @@ impl HeldNotices {
         loop {
             for (index, rule) in self.list_current_rules() {
                 if rule.evaluated_ms() < Some(TimestampMs::now() - interval_ms - check_ms) {
-                    self.notices
-                        .resend(*index, |after, end_ms| rule.prolong(after, end_ms), validity_ms, &right)
-                        .await;
+                    self.resend(*index, rule, validity_ms, &right).await;
                 }
             }
             tokio::time::sleep(Duration::from_millis(check_ms as u64)).await;
@@ -210,19 +208,16 @@ impl HeldNotices {
         let mut rules = self.list_current_rules();
         rules.sort_by_key(|(_, rule)| rule.loaded().is_some());
         for (index, rule) in rules {
-            self.notices
-                .resend(
-                    *index,
-                    |after, end_ms| rule.prolong(after, end_ms),
-                    LAST_NOTICE_VALIDITY_MS,
-                    &SendRight::Anyone,
-                )
-                .await;
+            self.resend(*index, rule, UNRENEWED_ALERT_MS, &SendRight::Anyone).await;
         }
     }
 
+    async fn resend(&self, index: usize, rule: &OwnedRule, validity_ms: i64, right: &SendRight) {
+        self.notices.resend(index, |after, end_ms| rule.prolong(after, end_ms), validity_ms, right).await;
+    }
+
     /// Returns the rules that have a result which is not outdated.
-    fn list_current_rules(&self) -> Vec<&(usize, HeldRule)> {
+    fn list_current_rules(&self) -> Vec<&(usize, OwnedRule)> {
         self.rules.iter().filter(|(_, rule)| rule.evaluated_ms() > self.outdated_ms).collect()
     }
 }

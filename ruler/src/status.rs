@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use alerts::{AlertState, RuleAlert};
+use alerts::{AlertHold, AlertState, RuleAlert};
 use config::rules::{RuleConfig, RuleScope};
 use model::{LabelSet, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
+use proto::timers::{RULES_ALARM_DELAY, RULES_ALARM_DELAY_AFTER_WAIT};
 
 use crate::expression::RuleExpression;
 use crate::load::LoadedGroup;
@@ -81,7 +82,7 @@ pub struct GroupStatus {
     /// The clusters that it reads, if a setting says so.
     pub scope: Option<RuleScope>,
     /// Whether this process evaluates it now.
-    pub held: bool,
+    pub owned: bool,
     /// Wall clock at the beginning of the last evaluation, ms; `None` before the first.
     pub last_evaluation_ms: Option<TimestampMs>,
     /// Duration of the last evaluation.
@@ -108,6 +109,10 @@ impl RuleStatus {
         !self.warnings.is_empty() || self.missing_metrics.as_ref().is_some_and(|metrics| !metrics.is_empty())
     }
 
+    pub(crate) fn list_holds(&self) -> impl Iterator<Item = &AlertHold> {
+        self.alerts.iter().filter_map(|(_, alert)| alert.find_hold())
+    }
+
     /// Returns Prometheus's name for the highest state of an alerting rule's alerts.
     pub fn state(&self) -> &'static str {
         let highest = self.alerts.iter().map(|(_, alert)| alert.stage.state()).max();
@@ -129,7 +134,7 @@ impl GroupStatus {
             interval: Duration::from_millis(group.interval_ms as u64),
             limit: group.limit,
             scope: group.reads.scope,
-            held: false,
+            owned: false,
             last_evaluation_ms: None,
             evaluation_time: Duration::ZERO,
             late_input: None,
@@ -159,11 +164,6 @@ const MISSING_SPANS_MAX: usize = 5;
 /// How many warnings a rule's status has, and how long each may be. The log has all.
 const WARNINGS_MAX: usize = 5;
 const WARNING_BYTES_MAX: usize = 512;
-/// How long after it was due a group may be without any result before it counts as not evaluated.
-const STALLED_AFTER: Duration = Duration::from_secs(60);
-/// The same limit for a group that has waited for the scrapers. With the default `group_wait`, a person is notified
-/// within three minutes.
-const STALLED_AFTER_WAIT_MAX: Duration = Duration::from_secs(140);
 
 /// What is wrong with a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -226,9 +226,9 @@ impl SharedStatus {
         self.0.lock().status.clone()
     }
 
-    pub(crate) fn set_held(&self, held: bool) {
+    pub(crate) fn set_owned(&self, owned: bool) {
         let mut progress = self.0.lock();
-        progress.status.held = held;
+        progress.status.owned = owned;
         progress.scraper_wait = Duration::ZERO;
         progress.failed.clear();
         progress.is_evaluated = false;
@@ -280,11 +280,7 @@ impl SharedStatus {
         rule.last_error = error.unwrap_or_default();
     }
 
-    pub(crate) fn note_alerts(&self, index: usize, alerts: Vec<(LabelSet, RuleAlert)>) {
-        self.note_all_alerts(index, alerts, AlertCounts::default());
-    }
-
-    pub(crate) fn note_all_alerts(
+    pub(crate) fn note_alerts(
         &self,
         index: usize,
         loaded: Vec<(LabelSet, RuleAlert)>,
@@ -294,6 +290,10 @@ impl SharedStatus {
         let rule = &mut self.0.lock().status.rules[index];
         rule.alerts = alerts;
         rule.unloaded = unloaded;
+    }
+
+    pub(crate) fn count_held_alerts(&self) -> usize {
+        self.0.lock().status.rules.iter().flat_map(RuleStatus::list_holds).count()
     }
 
     /// Forgets the alerts of all rules: another ruler knows them.
@@ -370,12 +370,12 @@ impl SharedStatus {
         let GroupProgress { status, answered_at, scraper_wait, failed, .. } = &*progress;
         let location = || format!("group {:?} of {}", status.name, status.file);
         let first_failed = failed.keys().next().map(|index| &status.rules[*index]);
-        let usual_limit = status.interval + STALLED_AFTER;
-        let limit = usual_limit.max(STALLED_AFTER_WAIT_MAX.min(usual_limit + *scraper_wait));
+        let usual_limit = status.interval + RULES_ALARM_DELAY;
+        let limit = usual_limit.max(RULES_ALARM_DELAY_AFTER_WAIT.min(usual_limit + *scraper_wait));
         if now.saturating_duration_since(*answered_at) > limit {
-            let otherwise = if *scraper_wait >= STALLED_AFTER {
+            let otherwise = if *scraper_wait >= RULES_ALARM_DELAY {
                 "it has waited for scrapers that are behind"
-            } else if status.held {
+            } else if status.owned {
                 "its queries hang"
             } else {
                 "no ruler can take it"
@@ -421,7 +421,7 @@ mod tests {
             after(91),
             Some(GroupProblem::Stalled("group \"g\" of r.yml: no ruler can take it".to_owned()))
         );
-        status.set_held(true);
+        status.set_owned(true);
         status.note_scraper_wait(Duration::from_secs(120));
         assert_eq!(after(91), None);
         assert!(matches!(after(141), Some(GroupProblem::Stalled(text)) if text.contains("scrapers")));

@@ -301,10 +301,48 @@ async fn alerts_of_other_clusters_go_on_while_one_is_away() {
 
     us.kill();
     wait_for("Unset without us; Sum err -; Renamed err -; Abort err us; Warn without us").await;
-    write(&eu, "load", now_ms(), 100.0).await;
+    // A second earlier, since the next sample may come within the same one.
+    write(&eu, "load", now_ms() - 1000, 100.0).await;
     wait_for("Unset without -,us; Sum err -; Renamed err -; Abort err us; Warn without -,us").await;
     write(&eu, "load", now_ms(), 1.0).await;
     wait_for("Unset without us; Sum err -; Renamed err -; Abort err us; Warn without us").await;
+
+    // As from a probe of us that eu runs.
+    let probe = [series("load", &[("cluster", "us"), ("job", "probe")], vec![(now_ms(), 100.0)])];
+    RemoteWriter::new(&eu.address).write(&probe).await.expect("acknowledged");
+    wait_for("Unset without us,us; Sum err -; Renamed err -; Abort err us; Warn without us,us").await;
+}
+
+#[tokio::test]
+async fn alerts_go_on_after_a_restart_and_beside_a_cluster_that_has_never_answered() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut us, far) = start_cluster(dir.path(), "us", "").await;
+    write(&us, "load", now_ms(), 100.0).await;
+    let rules = "groups: [{name: g, scope: all, rules: [{alert: High, expr: load > 50}]}]";
+    let silent = format!("{{name: asia, addresses: ['127.0.0.1:{}']}}", free_ports(1));
+    let global = format!("{{clusters: [{{name: us, addresses: ['{far}']}}, {silent}]}}");
+    let wait_for = async |eu: &NornProcess, expected: &str| {
+        until(expected, async || {
+            let data = eu.api().data("/api/v1/rules", &[("clusters", "eu")]).await?;
+            let rule = &data["groups"][0]["rules"][0];
+            if describe_alerting_rule(rule) == expected { Ok(rule.clone()) } else { Err(data.to_string()) }
+        })
+        .await
+    };
+    let mut eu = start_eu(dir.path(), rules, &global).await;
+    wait_for(&eu, "High ok us").await;
+
+    us.kill();
+    eu.kill();
+    let eu = start_eu(dir.path(), rules, &global).await;
+    wait_for(&eu, "High without us").await;
+    write(&eu, "load", now_ms(), 100.0).await;
+    let rule = wait_for(&eu, "High without -,us").await;
+    let held: Vec<&Value> =
+        rule["alerts"].as_array().expect("alerts").iter().map(|alert| &alert["held"]).collect();
+    let reason = "its cluster did not answer";
+    assert!(held.contains(&&Value::Null) && held.contains(&&serde_json::json!({"reason": reason})), "{rule}");
+    assert_eq!(rule["heldAlerts"], serde_json::json!({"count": 1, "reason": reason}));
 }
 
 /// Returns a rule's name, its health or that it goes on without `us`, and the clusters of its alerts. Those of `eu` have no such label.

@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::{
-    ActiveAlert, AlertList, Alertmanagers, BlindSpots, GroupCluster, GroupScope, MissingResults,
-    OmittedAlerts, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
+    ActiveAlert, AlertHold, AlertList, Alertmanagers, BlindSpots, GroupCluster, GroupScope, HeldAlerts,
+    MissingResults, OmittedAlerts, Rule, RuleGroup, RuleGroups, RuleKind, RulesSource,
 };
 use async_trait::async_trait;
 use cluster::{ClusterMember, ControlState, MemberRole};
@@ -78,7 +78,7 @@ impl RulersPort {
             let index = *indexes.entry((group.file.clone(), group.name.clone())).or_insert(found.len());
             match found.get_mut(index) {
                 Some(known) => {
-                    if group.held {
+                    if group.owned {
                         std::mem::swap(known, &mut group);
                     }
                     // An earlier holder still knows which evaluations it gave up.
@@ -104,7 +104,7 @@ impl RulersPort {
             );
         }
         // With a majority, a group is without a ruler only while it changes hands.
-        let is_any_idle = groups.iter().any(|group| !group.held && !group.rules.is_empty());
+        let is_any_idle = groups.iter().any(|group| !group.owned && !group.rules.is_empty());
         (is_any_idle && self.session.membership().is_none()).then(|| {
             "partial result: rules are not evaluated without a majority of the ingesters, so their alerts are missing".to_owned()
         })
@@ -198,6 +198,9 @@ fn rule_from_wire(rule: wire::Rule, alerts: AlertList) -> Rule {
     Rule {
         kind,
         omitted_alerts: OmittedAlerts { firing: rule.omitted_firing, pending: rule.omitted_pending },
+        held_alerts: rule
+            .last_hold
+            .map(|last| HeldAlerts { count: rule.held_alerts, last: hold_from_wire(last) }),
         name: rule.name,
         query: rule.query,
         labels: rule.labels.into_iter().collect(),
@@ -221,6 +224,11 @@ fn alert_from_wire(alert: wire::Alert) -> Option<ActiveAlert> {
         state: if alert.firing { "firing" } else { "pending" },
         active_at_ms: TimestampMs(alert.active_at_ms),
         kept_since_ms: Some(alert.kept_since_ms).filter(|ms| *ms != 0).map(TimestampMs),
+        hold: alert.hold.map(hold_from_wire),
         value: alert.value,
     })
+}
+
+fn hold_from_wire(hold: wire::AlertHold) -> AlertHold {
+    AlertHold { reason: hold.reason, latest_end_ms: hold.latest_end_ms.map(TimestampMs) }
 }

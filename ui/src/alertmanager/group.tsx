@@ -7,6 +7,7 @@ import { isAlarm, RunbookLink } from '../alarms';
 import { LinkThere } from '../clusters/elsewhere';
 import { ago, count, duration } from '../format';
 import { type Column, DataTable, LabelList, Long, Pill } from '../parts';
+import { HeldAlert } from '../rules/held';
 import { Acknowledge } from './acknowledge';
 import { silenceLink } from './api';
 import { History } from './history';
@@ -73,6 +74,7 @@ const COLUMNS: Column<Triaged>[] = [
       <>
         <Pill tone={alert.state === 'firing' ? 'bad' : 'warn'}>{alert.state}</Pill>
         {alert.keepFiringSince && <div className="aside">kept firing; the condition ended {ago(alert.keepFiringSince)}</div>}
+        <HeldAlert hold={alert.held} />
       </>
     ),
     sort: (alert) => alert.rank,

@@ -55,6 +55,7 @@ pub use metrics::SessionMetrics;
 pub use notifications::{KnownAlerts, NOTIFIER_LEASE};
 pub use paths::{PeerPath, PeerPaths};
 pub use pins::VersionPin;
+pub use proto::timers;
 pub use replica_survey::{REPLICA_LAG_MAX, ReplicaSurvey};
 pub use room_reports::{decode_room, encode_room};
 pub use sample_changes::{ChangesError, ChangesSince, ShardMark};

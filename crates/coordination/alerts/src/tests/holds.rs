@@ -68,11 +68,13 @@ fn unavailable_data_resolves_nothing_during_or_after_an_outage() {
 }
 
 #[test]
-fn the_tolerance_ends_a_hold_whose_cause_goes_on() {
-    for (cause, minutes) in [("r", 61), ("c", 62)] {
-        let notified = states(&format!("x{}", cause.repeat(70)), options(0, 0));
-        assert_eq!(notified, "F".repeat(minutes) + &"R".repeat(71 - minutes), "{cause}");
-    }
+fn the_tolerance_ends_a_hold_whose_recording_rule_goes_on_failing() {
+    assert_eq!(states(&format!("x{}", "r".repeat(70)), options(0, 0)), "F".repeat(61) + &"R".repeat(10));
+}
+
+#[test]
+fn only_an_answer_of_its_own_cluster_resolves_an_alert() {
+    assert_eq!(states(&format!("x{}_", "c".repeat(200)), options(0, 0)), "F".repeat(201) + "R");
 }
 
 #[test]
@@ -103,6 +105,20 @@ fn alerts_of_other_clusters_come_and_go_while_one_is_away() {
 }
 
 #[test]
+fn a_hold_ends_no_later_than_it_says() {
+    let mut loaded = RuleAlerts::default();
+    loaded.evaluate(vec![found("a", 1.0)], TimestampMs(0), &options(0, 0), &TIMES).expect("one series");
+    let ends = [1, 2, 3, 6, 7].map(|minute| {
+        if minute <= 2 {
+            loaded.note_failed_recording(TimeRange::from_ms(0, minute * MINUTE));
+        }
+        loaded.evaluate(Vec::new(), TimestampMs(minute * MINUTE), &options(0, 0), &TIMES).expect("no series");
+        loaded.active().find_map(|(_, alert)| Some(alert.find_hold()?.latest_end_ms?.0 / MINUTE))
+    });
+    assert_eq!(ends, [Some(61), Some(61), Some(7), Some(7), None]);
+}
+
+#[test]
 fn a_short_gap_between_two_evaluations_counts_once() {
     let settings = RuleOptions { ranges_ms: vec![MINUTE], ..options(0, 0) };
     let mut loaded = RuleAlerts::default();
@@ -126,29 +142,6 @@ fn a_successor_holds_alerts_through_a_gap_that_changed_none() {
     let firing = [3, 4, 5, 6, 7]
         .map(|minute| successor.step(&mut state, Vec::new(), minute * MINUTE, &options(0, 0)).0.len());
     assert_eq!(firing, [1, 1, 1, 1, 0]);
-}
-
-#[test]
-fn a_hold_outlasts_restarts_until_its_recording_rule_has_failed_again() {
-    let settings = options(0, 0);
-    let mut state = AlertingState::default();
-    let mut ruler = TestRuler::take(&mut state, 1);
-    ruler.step(&mut state, vec![found("a", 1.0)], 0, &settings);
-    ruler.loaded.note_failed_recording(TimeRange::from_ms(0, MINUTE));
-    ruler.step(&mut state, Vec::new(), MINUTE, &settings);
-    // Each ruler runs for three minutes, and stops before the recording rule has timed out.
-    for minute in 2..14 {
-        let at_ms = minute * MINUTE;
-        if minute % 3 == 2 {
-            ruler = TestRuler::take(&mut state, minute as u64);
-            ruler.loaded.note_takeover();
-            ruler.loaded.note_gap(TimeRange::from_ms(at_ms - 2_000, at_ms - 1_000));
-        }
-        assert_eq!(ruler.step(&mut state, Vec::new(), at_ms, &settings).0.len(), 1, "minute {minute}");
-    }
-    let firing =
-        [14, 15, 16].map(|minute| ruler.step(&mut state, Vec::new(), minute * MINUTE, &settings).0.len());
-    assert_eq!(firing, [1, 1, 0], "a lookback after the last restart");
 }
 
 #[test]
