@@ -200,7 +200,7 @@ impl IngesterRole {
             .add_service(DigestsServer::new(digests))
             .add_service(SendingServer::new(sending))
             .add_service(self.relay())
-            .add_service(RecentSamplesServer::new(times).max_encoding_message_size(limit))
+            .add_service(RecentSamplesServer::new(times))
             .add_service(self.pushes.otlp_service())
             .add_service(StoreServer::from_arc(self.store.clone()).max_encoding_message_size(limit))
     }

@@ -7,6 +7,7 @@
 
 mod in_flight;
 mod renewal;
+mod reserving;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -30,6 +31,7 @@ use tower::util::BoxCloneSyncService;
 
 use self::in_flight::CountedCalls;
 use self::renewal::MemberConnections;
+pub use self::reserving::{RESERVED_MESSAGE_BYTES_MAX, reserving};
 use crate::guard::{CallGuard, GuardLayer, KEY};
 use crate::key::ClusterKeys;
 use crate::link::PeerConnection;
@@ -89,7 +91,7 @@ const FRAME_BYTES_MAX: u32 = 256 << 10;
 const CHANNEL_IDLE_MAX: Duration = Duration::from_secs(600);
 /// How long a channel that reaches the wrong node is kept. Its name may resolve wrongly for a while, and each call would connect anew.
 const WRONG_CHANNEL_AGE_MIN: Duration = Duration::from_secs(5);
-/// The largest message either side accepts.
+/// The largest message either side accepts, except for a response on a [`reserving()`] channel.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 /// Header that contains the status of a response without a body.

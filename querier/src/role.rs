@@ -35,6 +35,7 @@ use crate::query_log::{NotedQueries, QueryLog};
 use crate::serve::backfill::BackfillService;
 use crate::serve::catch_up::CatchUpService;
 use crate::serve::clusters::ClustersService;
+use crate::serve::result_memory::ReservedResults;
 use crate::serve::rule_metrics::RuleMetricsService;
 use crate::serve::rules::InstantService;
 use crate::serve::thanos::ThanosServices;
@@ -211,7 +212,8 @@ impl QuerierRole {
             clusters: Arc::clone(&self.clusters),
             tenants: self.config.tenants.clone(),
         };
-        let routes = Routes::new(QueryServer::new(service)).add_service(BackfillServer::new(backfill));
+        let routes = Routes::new(QueryServer::new(ReservedResults(service)))
+            .add_service(BackfillServer::new(backfill));
         Some(
             routes
                 .add_service(CatchUpServer::new(catch_up))

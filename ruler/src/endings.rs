@@ -18,7 +18,7 @@ use model::{LabelSet, Matcher, TimeRange, TimestampMs, stale_nan};
 use prometheus_client::metrics::counter::Counter;
 use service::{ServiceContext, chain};
 use session::{KnownSession, SampleTimesError};
-use storage::{Appender, SeriesWrite, WriteRequest};
+use storage::{Appender, MemoryPool, SeriesWrite, WriteRequest};
 use tracing::warn;
 use writer::marker_delay;
 
@@ -42,6 +42,7 @@ pub(crate) struct GroupEndings {
     pub(crate) session: KnownSession,
     pub(crate) appender: Arc<dyn Appender>,
     pub(crate) failures: Counter,
+    pub(crate) memory: Arc<MemoryPool>,
 }
 
 /// Series that get staleness markers unless a successor continues them.
@@ -141,7 +142,7 @@ impl GroupEndings {
             return Ok(Vec::new());
         }
         let range = TimeRange::new(marker_ms.saturating_sub(LOOKUP_RANGE_MS), marker_ms.saturating_sub(1));
-        let mut idle = self.session.idle_series(&selectors, range).await?;
+        let mut idle = self.session.idle_series(&selectors, range, &self.memory).await?;
         // Another group or a sender may write the same metric. Only the times of its samples show whose a series is.
         let offset_ms = self.group.query_offset_ms;
         idle.retain(|series| {
@@ -163,8 +164,8 @@ impl GroupEndings {
         if selectors.is_empty() {
             return Ok(());
         }
-        let written =
-            self.session.written_series(&selectors, TimeRange::new(marker_ms, TimestampMs::MAX)).await?;
+        let range = TimeRange::new(marker_ms, TimestampMs::MAX);
+        let written = self.session.written_series(&selectors, range, &self.memory).await?;
         let written: HashSet<LabelSet> = written.into_iter().collect();
         let external = session::external_labels(&self.session.state());
         series.retain(|labels| !written.contains(&external.canonical(labels)));

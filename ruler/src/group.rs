@@ -71,9 +71,8 @@ impl GroupEvaluator {
         (metrics, status): (GroupMetrics, SharedStatus),
         alerts: GroupAlerts,
         recorder: GroupRecorder,
-        memory: Arc<MemoryPool>,
     ) -> Self {
-        let GroupEndings { group, session, appender, .. } = endings.clone();
+        let GroupEndings { group, session, appender, memory, .. } = endings.clone();
         let rules_to_look_up = (0..group.rules.len()).collect();
         let open_series = vec![OpenSeries::default(); group.rules.len()];
         let inherited = HashSet::new();

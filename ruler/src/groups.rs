@@ -335,6 +335,7 @@ impl GroupWorkers {
             &self.ports;
         let queriers = LiveQueriers {
             timed_out: Arc::default(),
+            memory: Arc::clone(&self.ports.memory),
             backlog: Arc::clone(&self.ports.backlog),
             session: session.clone(),
             timeout: config.query_timeout,
@@ -364,18 +365,13 @@ impl GroupWorkers {
             session: session.clone(),
             appender: Arc::clone(appender),
             failures: metrics.failed_endings.clone(),
+            memory: Arc::clone(&self.ports.memory),
         };
         let recorder =
             GroupRecorder { group: Arc::clone(group), session: session.clone(), tenants: tenants.clone() };
         let catch_up = self.build_catch_up(&recorder, &queriers, schedule, status, config);
-        let evaluator = GroupEvaluator::new(
-            endings,
-            queriers,
-            (metrics.group(group), status.clone()),
-            alerts,
-            recorder,
-            Arc::clone(&self.ports.memory),
-        );
+        let evaluator =
+            GroupEvaluator::new(endings, queriers, (metrics.group(group), status.clone()), alerts, recorder);
         GroupWorker {
             metric_check: self.build_metric_check(&evaluator, config),
             evaluator,

@@ -11,7 +11,7 @@ use config::rules::{PartialResponse, RuleConfig, RuleReads, RuleScope};
 use model::varint::ByteCursor;
 use model::{ErrorKind, FloatHistogram, LabelSet, SampleValue, TimeRange, TimestampMs};
 use parking_lot::Mutex;
-use proto::connect::{Channel, MESSAGE_BYTES_MAX};
+use proto::connect::{Channel, RESERVED_MESSAGE_BYTES_MAX, reserving};
 use proto::error::{is_unreachable, kind_of_status, row_of};
 use proto::query::catch_up_client::CatchUpClient;
 use proto::query::query_client::QueryClient;
@@ -21,6 +21,7 @@ use proto::query::{
     MissingRequest, NamedMetrics, RuleScope as WireScope, RuleTenant, StoredRequest,
 };
 use session::{KnownSession, PeerPath};
+use storage::{MemoryPool, ReaderClass};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Response, Status};
 use tracing::warn;
@@ -73,6 +74,8 @@ pub(crate) struct LiveQueriers {
     /// The address of the querier that last used up the whole timeout. It is asked last from then on.
     pub(crate) timed_out: Arc<Mutex<Option<String>>>,
     pub(crate) backlog: Arc<ScraperBacklog>,
+    /// Each response reserves its memory here before it is read. Nothing else limits its size.
+    pub(crate) memory: Arc<MemoryPool>,
     pub(crate) reads: RuleReads,
     /// Restricts the queries of rules and of their templates alike.
     pub(crate) owner: Option<NamespaceOwner>,
@@ -125,7 +128,7 @@ impl LiveQueriers {
         };
         let answer = self.ask_in_turn(query, |channel| async move {
             QueryClient::new(channel)
-                .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                .max_decoding_message_size(RESERVED_MESSAGE_BYTES_MAX)
                 .instant(request.clone())
                 .await
         });
@@ -299,12 +302,14 @@ impl LiveQueriers {
     }
 
     fn open(&self, path: &PeerPath) -> Result<Channel, Status> {
-        self.session.paths().channel(path).map_err(|error| Status::unavailable(service::chain(&error)))
+        let channel = self.session.paths().channel(path);
+        let channel = channel.map_err(|error| Status::unavailable(service::chain(&error)))?;
+        Ok(reserving(channel, &self.memory, ReaderClass::Rule, "ruler"))
     }
 }
 
 fn catch_up_client(channel: Channel) -> CatchUpClient<Channel> {
-    CatchUpClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    CatchUpClient::new(channel).max_decoding_message_size(RESERVED_MESSAGE_BYTES_MAX)
 }
 
 fn list_recorded_metrics(group: &LoadedGroup) -> Vec<String> {

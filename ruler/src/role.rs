@@ -7,7 +7,6 @@ use access::FollowedTenants;
 use access::NamespaceOwner;
 use operator::OperatorFollower;
 use parking_lot::Mutex;
-use proto::connect::MESSAGE_BYTES_MAX;
 use proto::rules::rules_server::RulesServer;
 use service::ServiceContext;
 use session::ClusterSession;
@@ -131,7 +130,7 @@ impl RulerRole {
     /// Returns the service that reports the rules to queriers.
     pub fn grpc_routes(&self) -> Option<Routes> {
         let service = RulesService { groups: Arc::clone(&self.groups), senders: Arc::clone(&self.senders) };
-        Some(Routes::new(RulesServer::new(service).max_encoding_message_size(MESSAGE_BYTES_MAX)))
+        Some(Routes::new(RulesServer::new(service)))
     }
 
     /// Returns all groups with their local evaluation status, ordered by file and position.

@@ -175,8 +175,10 @@ async fn find_continued(
         .collect();
     let mut continued = HashSet::new();
     for selectors in selectors.chunks(LOOKUP_SELECTORS_MAX) {
-        let written =
-            shared.session.written_series(selectors, TimeRange::new(marker_ms, TimestampMs::MAX)).await?;
+        let written = shared
+            .session
+            .written_series(selectors, TimeRange::new(marker_ms, TimestampMs::MAX), &shared.memory)
+            .await?;
         continued.extend(written.iter().filter_map(|labels| hashes.get(labels).copied()));
     }
     Ok(continued)
@@ -207,7 +209,7 @@ async fn find_left_open(
     }
     let schedule = ScrapeSchedule::new(target.interval_ms, target.identity);
     let mut left_open = HashSet::new();
-    for series in shared.session.idle_series(&[selector(target, &labels)], range).await? {
+    for series in shared.session.idle_series(&[selector(target, &labels)], range, &shared.memory).await? {
         if was_scraped(&series.times_ms, &scrapes_ms, schedule) {
             left_open.insert(series.labels);
         }

@@ -24,7 +24,7 @@ use super::rules::reach_version;
 use crate::admin::deletes::SeriesDeletes;
 use crate::clusters::{ClusterSet, RuleViews};
 
-/// The most bytes of labels and chunks in a response, which leaves room for the other columns. The caller then asks for fewer steps.
+/// The most bytes of labels and chunks in a response with several steps, which leaves room for the other columns. The caller then asks for fewer steps.
 const RESULT_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 4 * 3;
 
 pub(crate) struct BackfillService {
@@ -62,7 +62,9 @@ impl Backfill for BackfillService {
         let result =
             self.queries.run_backfill(QueryRequest { text: &request.query, steps }, scope, &views).await;
         let result = result.map_err(|error| status(error.kind(), error.to_string()))?;
-        let frame = WorkPool::People.run(move || encode(result.value)).await;
+        // One step cannot be divided, so only the memory of its query limits it, as for a ruler.
+        let bytes_max = if later_steps == 0 { usize::MAX } else { RESULT_BYTES_MAX };
+        let frame = WorkPool::People.run(move || encode(result.value, bytes_max)).await;
         let frame = frame.map_err(|_| status(ErrorKind::Internal, "encoding a result failed"))??;
         Ok(Response::new(EvaluateResponse { series: Some(frame), warnings: result.warnings }))
     }
@@ -79,7 +81,7 @@ impl Backfill for BackfillService {
     }
 }
 
-fn encode(value: QueryValue) -> Result<SelectFrame, Status> {
+fn encode(value: QueryValue, bytes_max: usize) -> Result<SelectFrame, Status> {
     let matrix = match value {
         QueryValue::Matrix(series) => series,
         QueryValue::Vector(samples) => samples.into_iter().map(to_series).collect(),
@@ -105,8 +107,8 @@ fn encode(value: QueryValue) -> Result<SelectFrame, Status> {
             let chunk = chunk::encode_run(&samples, run);
             frame.chunk(chunk.start_ms, chunk.end_ms, chunk.samples, &chunk.data);
         }
-        if frame.size_bytes() > RESULT_BYTES_MAX {
-            let text = format!("the result has more than {RESULT_BYTES_MAX} bytes");
+        if frame.size_bytes() > bytes_max {
+            let text = format!("the result has more than {bytes_max} bytes");
             return Err(status(ErrorKind::LimitExceeded, text));
         }
     }

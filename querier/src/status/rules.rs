@@ -12,13 +12,13 @@ use async_trait::async_trait;
 use cluster::{ClusterMember, ControlState, MemberRole};
 use futures::future::join_all;
 use model::{LabelSet, TimestampMs};
-use proto::connect::{Channel, MESSAGE_BYTES_MAX};
+use proto::connect::{Channel, RESERVED_MESSAGE_BYTES_MAX, reserving};
 use proto::rules::rules_client::RulesClient;
 use proto::rules::{
     self as wire, AlertmanagersRequest, AlertmanagersResponse, GroupsRequest, GroupsResponse,
 };
 use session::ClusterSession;
-use storage::{MemoryPool, MemoryReservation, StorageError};
+use storage::{MemoryPool, MemoryReservation, ReaderClass, StorageError};
 
 use super::reports::{ReportError, await_list, await_report, describe_missing, describe_outdated_state};
 
@@ -32,7 +32,8 @@ pub(crate) struct RulersPort {
 impl RulersPort {
     fn client(&self, ruler: &ClusterMember) -> Result<RulesClient<Channel>, ReportError> {
         let channel = self.session.connector().channel(&ruler.grpc_address)?;
-        Ok(RulesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        let channel = reserving(channel, &self.memory, ReaderClass::Dashboard, "querier");
+        Ok(RulesClient::new(channel).max_decoding_message_size(RESERVED_MESSAGE_BYTES_MAX))
     }
 
     async fn ask(

@@ -11,14 +11,14 @@ use async_trait::async_trait;
 use cluster::{ClusterMember, ControlState, MemberRole};
 use futures::future::join_all;
 use model::{ErrorKind, LabelSet, Matcher, MetricMetadata, MetricType, TimestampMs};
-use proto::connect::{Channel, MESSAGE_BYTES_MAX};
+use proto::connect::{Channel, RESERVED_MESSAGE_BYTES_MAX, reserving};
 use proto::convert::target_matchers_to_wire;
 use proto::scrape::scrape_client::ScrapeClient;
 use proto::scrape::{
     self as wire, RelabelStepsRequest, TargetMetadataRequest, TargetsRequest, TargetsResponse,
 };
 use session::ClusterSession;
-use storage::{MemoryPool, MemoryReservation, StorageError};
+use storage::{MemoryPool, MemoryReservation, ReaderClass, StorageError};
 use tonic::Code;
 
 use super::reports::{ReportError, await_list, await_report, describe_missing, describe_outdated_state};
@@ -49,7 +49,8 @@ impl ScrapersPort {
 
     fn client(&self, scraper: &ClusterMember) -> Result<ScrapeClient<Channel>, ReportError> {
         let channel = self.session.connector().channel(&scraper.grpc_address)?;
-        Ok(ScrapeClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        let channel = reserving(channel, &self.memory, ReaderClass::Dashboard, "querier");
+        Ok(ScrapeClient::new(channel).max_decoding_message_size(RESERVED_MESSAGE_BYTES_MAX))
     }
 }
 

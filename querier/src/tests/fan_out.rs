@@ -473,6 +473,7 @@ impl Scrape for OneTarget {
             scrape_pool: "node".into(),
             scraper: self.0.into(),
             health: "up".into(),
+            last_error: "x".repeat(if self.0 == "large" { proto::connect::MESSAGE_BYTES_MAX } else { 0 }),
             ..Target::default()
         };
         Ok(Response::new(TargetsResponse { active: vec![target], ..TargetsResponse::default() }))
@@ -525,6 +526,16 @@ async fn relabel_steps_come_from_the_first_scraper_that_answers() {
         (status, &body["error"]),
         (400, &json!("error retrieving scrape config: scrape pool not found"))
     );
+}
+
+#[tokio::test]
+async fn the_list_of_a_scraper_may_be_larger_than_other_messages() {
+    let (cluster, ..) = two_shards(&[], QuerierConfig::default()).await;
+    cluster.add_scraper("scraper-0", OneTarget("large"));
+    cluster.settle().await;
+    // This scraper sends its active target all the same, and the answer stays short.
+    let (status, body) = cluster.fetch("targets?state=dropped").await;
+    assert_eq!((status, &body["warnings"]), (200, &json!(null)));
 }
 
 #[tokio::test]

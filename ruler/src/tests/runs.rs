@@ -12,7 +12,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::clock::within_deadline;
-use super::support::{RulerBench, set, stop};
+use super::support::{RulerBench, set, stop, until};
 use crate::RuleHealth;
 
 /// Notes which appends were in flight together, and refuses the metric `bad`.
@@ -86,5 +86,33 @@ async fn a_result_is_stored_while_the_query_of_another_rule_hangs() {
     let (context, ruler) = bench.start("r").await;
     bench.wrote("quick", false).await;
     assert_eq!(ruler.groups()[0].rules[0].health, RuleHealth::Unknown);
+    stop(context).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn memory_limits_a_result_and_one_that_does_not_fit_fails_alone() {
+    const SERIES: usize = 1100;
+    let mut bench = RulerBench::new(
+        "groups: [{name: g, rules: [{record: large, expr: many}, {record: small, expr: up}]}]",
+    )
+    .await;
+    let account = storage::MemoryAccount::new(1 << 30, || 0);
+    bench.memory = storage::MemoryPool::within(u64::MAX, &account);
+    bench.appender = Some(Arc::new(OverlapRecorder::default()));
+    let text = "x".repeat(proto::connect::MESSAGE_BYTES_MAX / SERIES);
+    let many: Vec<_> =
+        (0..SERIES).map(|id| (set(&[("id", &id.to_string()), ("text", &text)]), 1.0)).collect();
+    let answer = move |query: &str, _| Ok(if query == "many" { many.clone() } else { vec![(set(&[]), 1.0)] });
+    bench.add_querier("q", answer).await;
+    let other_work = account.reserve_with_priority(800 << 20);
+    let (context, ruler) = bench.start("r").await;
+    let rule = |index: usize| ruler.groups().remove(0).rules.remove(index);
+    until(|| rule(0).health == RuleHealth::Bad && rule(1).health == RuleHealth::Good).await;
+    let error = rule(0).last_error;
+    for part in ["the ruler has no memory for a response", "of its 1073741824 bytes", "more memory"] {
+        assert!(error.contains(part), "{error}");
+    }
+    drop(other_work);
+    until(|| rule(0).health == RuleHealth::Good).await;
     stop(context).await;
 }

@@ -4,14 +4,16 @@
 //! times of their samples, and ends those that it does not continue.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlState};
 use model::{LabelSet, Matcher, ShardId, TimeRange, TimestampMs};
-use proto::connect::{Channel, MESSAGE_BYTES_MAX};
+use proto::connect::{Channel, RESERVED_MESSAGE_BYTES_MAX, reserving};
 use proto::convert::matchers_to_wire;
 use proto::store::recent_samples_client::RecentSamplesClient;
 use proto::store::{Selector, TimesRequest, TimesResponse};
+use storage::{MemoryPool, ReaderClass};
 
 use crate::KnownSession;
 use crate::error::{ReplicaError, ShardReadError};
@@ -44,27 +46,29 @@ impl KnownSession {
     /// has its last two times at most. Finds nothing below cluster level 5.
     ///
     /// # Errors
-    /// If a shard does not answer.
+    /// If a shard does not answer, or `memory` has no room for its response.
     pub async fn idle_series(
         &self,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
+        memory: &Arc<MemoryPool>,
     ) -> Result<Vec<SeriesTimes>, SampleTimesError> {
         let request = TimesRequest { only_idle: true, times_max: 2, ..times_request(selectors, range) };
-        self.ask_times(all_shards(&self.state()), request).await
+        self.ask_times(all_shards(&self.state()), request, memory).await
     }
 
     /// Returns the series that satisfy a selector and whose last sample in the range is no staleness marker. Finds nothing below cluster level 5.
     ///
     /// # Errors
-    /// If a shard does not answer.
+    /// If a shard does not answer, or `memory` has no room for its response.
     pub async fn written_series(
         &self,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
+        memory: &Arc<MemoryPool>,
     ) -> Result<Vec<LabelSet>, SampleTimesError> {
         let request = TimesRequest { times_max: 1, ..times_request(selectors, range) };
-        let found = self.ask_times(all_shards(&self.state()), request).await?;
+        let found = self.ask_times(all_shards(&self.state()), request, memory).await?;
         Ok(found.into_iter().map(|series| series.labels).collect())
     }
 
@@ -85,7 +89,8 @@ impl KnownSession {
         }
         let selector = labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect();
         let request = TimesRequest { times_max: TIMES_MAX, ..times_request(&[selector], range) };
-        let found = self.ask_times(shards, request).await?;
+        // The times of one series need no reservation.
+        let found = self.ask_times(shards, request, &MemoryPool::new(u64::MAX)).await?;
         let same = found.into_iter().filter(|series| series.labels == *labels);
         let mut times_ms: Vec<TimestampMs> = same.flat_map(|series| series.times_ms).collect();
         times_ms.sort_unstable();
@@ -96,13 +101,14 @@ impl KnownSession {
         &self,
         shards: BTreeSet<ShardId>,
         request: TimesRequest,
+        memory: &Arc<MemoryPool>,
     ) -> Result<Vec<SeriesTimes>, SampleTimesError> {
         let mut found = Vec::new();
         if self.state().level < ClusterLevel::SAMPLE_TIMES {
             return Ok(found);
         }
         for shard in shards {
-            let response = self.ask_shard(shard, &request).await;
+            let response = self.ask_shard(shard, &request, memory).await;
             for series in response.map_err(|reason| SampleTimesError { shard, reason })?.series {
                 let labels = LabelSet::from_bytes(&series.labels);
                 let labels = labels.map_err(|error| SampleTimesError { shard, reason: error.into() })?;
@@ -120,13 +126,17 @@ impl KnownSession {
         &self,
         shard: ShardId,
         request: &TimesRequest,
+        memory: &Arc<MemoryPool>,
     ) -> Result<TimesResponse, ShardReadError> {
         let mut failure = ShardReadError::NoReplica;
         for round in 0..ROUNDS_MAX {
             if round > 0 {
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
-            let call = |channel| ask_replica(channel, TimesRequest { shard: shard.0, ..request.clone() });
+            let call = |channel| {
+                let channel = reserving(channel, memory, ReaderClass::Rule, "process");
+                ask_replica(channel, TimesRequest { shard: shard.0, ..request.clone() })
+            };
             match self.read_any_replica(shard, None, call).await {
                 Ok((_, response)) => return Ok(response),
                 Err(reason) => failure = reason,
@@ -137,7 +147,7 @@ impl KnownSession {
 }
 
 async fn ask_replica(channel: Channel, request: TimesRequest) -> Result<TimesResponse, ReplicaError> {
-    let mut client = RecentSamplesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let mut client = RecentSamplesClient::new(channel).max_decoding_message_size(RESERVED_MESSAGE_BYTES_MAX);
     Ok(client.times(request).await.map_err(ReplicaError::Status)?.into_inner())
 }
 

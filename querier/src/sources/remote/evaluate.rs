@@ -11,7 +11,7 @@ use model::{ErrorKind, TimeRange};
 use proto::clusters::{EvaluatePart, EvaluateRequest};
 use proto::error::kind_of_status;
 use proto::pack::unpack_bytes;
-use storage::{FragmentEvaluator, FragmentResult, QueryMemory, StorageError};
+use storage::{FragmentEvaluator, FragmentResult, QueryMemory, StorageError, WorkPool};
 use tonic::{Response, Status, Streaming};
 
 use super::{RemoteClient, RemoteQuerier};
@@ -20,7 +20,8 @@ use crate::data_nodes::hedge::HedgePolicy;
 use crate::data_nodes::select::in_time;
 use crate::sources::is_missing;
 
-/// How many bytes of results and states one entry may send for one query.
+/// How many bytes of results and states one entry may send for one query. Only memory limits those for a rule, whose
+/// result would be lost for good.
 const STATES_BYTES_MAX: u64 = 64 << 20;
 
 #[async_trait]
@@ -72,7 +73,7 @@ impl RemoteQuerier {
             let packed = frame.unwrap_or_default();
             received += packed.zstd.len() as u64;
             self.usage.received(packed.zstd.len());
-            if received > STATES_BYTES_MAX {
+            if is_too_much(received, memory) {
                 let text = format!(
                     "more than {} MiB of results: aggregate more, or ask for fewer steps",
                     STATES_BYTES_MAX >> 20
@@ -88,10 +89,31 @@ impl RemoteQuerier {
     }
 }
 
+fn is_too_much(received_bytes: u64, memory: &QueryMemory) -> bool {
+    let is_for_rule = matches!(memory.work_pool(), WorkPool::Rules);
+    received_bytes > STATES_BYTES_MAX && !is_for_rule
+}
+
 /// Reports an error in the query itself as a local one would read; an error for a remote limit names its cluster.
 fn own_error(status: Status) -> CallError {
     match kind_of_status(&status) {
         ErrorKind::Evaluation => CallError::Local(StorageError::new(ErrorKind::Evaluation, status.message())),
         _ => CallError::Status(status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::{MemoryPool, ReaderClass};
+
+    use super::*;
+
+    #[test]
+    fn only_a_rule_may_receive_more_than_the_limit() {
+        for (reader, is_refused) in [(ReaderClass::Dashboard, true), (ReaderClass::Rule, false)] {
+            let memory = MemoryPool::new(u64::MAX).query_for(reader, u64::MAX, None);
+            assert!(!is_too_much(STATES_BYTES_MAX, &memory));
+            assert_eq!(is_too_much(STATES_BYTES_MAX + 1, &memory), is_refused);
+        }
     }
 }

@@ -8,7 +8,6 @@ use model::ErrorKind;
 use parking_lot::Mutex;
 use proto::backfill::backfill_client::BackfillClient;
 use proto::backfill::{EvaluateRequest, EvaluateResponse, ReplaceRequest, ReplaceResponse};
-use proto::connect::MESSAGE_BYTES_MAX;
 use proto::error::{kind_of_status, row_of};
 use tonic::{Response, Status};
 
@@ -81,7 +80,8 @@ impl BackfillQueriers {
         let turn = turn.ok_or_else(|| CallError::new(ErrorKind::Unavailable, "no querier is live"))?;
         let channel = self.contact.connector.channel(&addresses[turn]);
         let channel = channel.map_err(|error| CallError::new(ErrorKind::Unavailable, error))?;
-        Ok(BackfillClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        // The querier limits a response: one of a single step by its memory, and others by their size.
+        Ok(BackfillClient::new(channel).max_decoding_message_size(usize::MAX))
     }
 }
 
