@@ -21,7 +21,7 @@
 //! Life cycle of a target:
 //! 1. `discovery` follows the jobs and discovered targets; `target_list` builds the list of targets, relabelled
 //!    (`populate`).
-//! 2. The `reconciler` compares the targets owned by this process (`ownership`) with those being scraped, and starts
+//! 2. The `reconciler` compares the targets owned by this process (`ownership`, `owners`) with those being scraped, and starts
 //!    and ends loops, so that no scrape is missed (`hand_over`). While the membership has lapsed, their scrapes are held (`held_scrapes`), and when it ends they pause.
 //! 3. A loop (`target_loop`) requests the metrics once per interval (`fetch`), converts them to samples (`collect`,
 //!    `reading`) with the state of earlier scrapes (`series_cache`, `families`), and pushes them to the `write_buffer`,
@@ -51,6 +51,7 @@ mod held_scrapes;
 mod job_reports;
 mod labelling;
 mod metrics;
+mod owners;
 mod ownership;
 mod placement;
 mod populate;

@@ -132,28 +132,40 @@ impl TargetOwnership {
         self.is_own(self.owner(target))
     }
 
-    /// Returns whether this is the scraper that lists a dropped target.
-    pub(crate) fn shows(&self, dropped: &DiscardedTarget) -> bool {
-        self.is_own(self.choose(&dropped.job.job_name, dropped.identity, ""))
-    }
-
-    /// Returns the targets of this scraper.
-    pub(crate) fn owned<'a>(
-        &self,
-        targets: &'a [Arc<ScrapeTarget>],
-    ) -> impl Iterator<Item = &'a Arc<ScrapeTarget>> {
-        targets.iter().filter(|target| self.owns(target))
+    /// Returns the dropped targets that this scraper lists: those that it would own, without a zone.
+    pub(crate) fn list_shown(&self, dropped: &[DiscardedTarget]) -> Vec<DiscardedTarget> {
+        let Some(own) = self.own_node() else { return Vec::new() };
+        let mut shown = Vec::new();
+        for of_job in dropped.chunk_by(|a, b| Arc::ptr_eq(&a.job, &b.job)) {
+            let job = ScrapeJobKey::from_name(&of_job[0].job.job_name);
+            let candidates: Vec<NodeId> = self.candidates(job, &self.live).collect();
+            if !candidates.contains(&own) {
+                continue;
+            }
+            // Most targets lose to one of the first few scrapers, so the others cost nothing.
+            let is_own = |target: &&DiscardedTarget| {
+                let key = target.identity.to_le_bytes();
+                candidates.iter().all(|other| rendezvous::owner(&key, [own, *other]) == Some(own))
+            };
+            shown.extend(of_job.iter().filter(is_own).cloned());
+        }
+        shown
     }
 
     fn choose(&self, job: &str, hash: u64, zone: &str) -> Option<NodeId> {
         let job = ScrapeJobKey::from_name(job);
-        let fewest = self.live.iter().filter_map(|node| self.missing_sources(*node, job)).min();
         let in_zone = self.zones.get(zone).filter(|in_zone| hash % SHARE_STEPS < in_zone.kept_steps);
         let in_zone = in_zone.map_or(&[][..], |in_zone| &in_zone.nodes);
-        [in_zone, &self.live].into_iter().find_map(|nodes| {
-            let candidates = nodes.iter().copied().filter(|node| self.missing_sources(*node, job) == fewest);
-            rendezvous::owner(&hash.to_le_bytes(), candidates)
-        })
+        [in_zone, &self.live]
+            .into_iter()
+            .filter(|nodes| !nodes.is_empty())
+            .find_map(|nodes| rendezvous::owner(&hash.to_le_bytes(), self.candidates(job, nodes)))
+    }
+
+    /// Returns those of some scrapers that have discovered the most of a job, compared with all live ones.
+    fn candidates(&self, job: ScrapeJobKey, nodes: &[NodeId]) -> impl Iterator<Item = NodeId> {
+        let fewest = self.live.iter().filter_map(|node| self.missing_sources(*node, job)).min();
+        nodes.iter().copied().filter(move |node| self.missing_sources(*node, job) == fewest)
     }
 
     fn missing_sources(&self, node: NodeId, job: ScrapeJobKey) -> Option<u32> {
@@ -164,7 +176,8 @@ impl TargetOwnership {
         self.own.map(|own| own.node)
     }
 
-    fn is_own(&self, owner: Option<NodeId>) -> bool {
+    /// Returns whether an owner is this scraper.
+    pub(crate) fn is_own(&self, owner: Option<NodeId>) -> bool {
         owner.is_some() && owner == self.own_node()
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Runs after each change of the control state, the membership or the targets, and once per second, since a membership can expire
 //! without a message. The plan is pure ([`TargetOwnership`]); it is carried out by starting missing loops and ending
-//! superfluous ones.
+//! superfluous ones, among the targets that have changed ([`TargetOwners`]).
 //!
 //! A membership that has only lapsed keeps its targets, and their scrapes are held (`held_scrapes`). Once the
 //! membership has ended, no plan is carried out: the loops pause and keep their series. Otherwise a scraper that lost
@@ -29,11 +29,11 @@ use crate::endings::{self, OpenSeries};
 use crate::hand_over::{HandOverWaits, MoveCause};
 use crate::held_scrapes;
 use crate::metrics::ScraperMetrics;
+use crate::owners::{AssignedTarget, TargetChanges, TargetOwners};
 use crate::ownership::TargetOwnership;
 use crate::removed_targets::RemovedTargets;
 use crate::role::ScraperShared;
 use crate::status::{ReportedTargets, StatusBoard, TargetStatus};
-use crate::target::ScrapeTarget;
 use crate::target_list::TargetList;
 use crate::target_loop::{self, LoopEnd};
 
@@ -69,7 +69,7 @@ pub(crate) struct LoopReconciler {
     /// The plan that was seen last.
     seen: Option<ScrapePlan>,
     /// The plan that was carried out last, which the loops follow.
-    carried_out: ScrapePlan,
+    carried_out: TargetOwners,
     /// Until when readiness waits for discovery; `None` once that has caught up.
     discovery_deadline: Option<Instant>,
     waits: HandOverWaits,
@@ -107,7 +107,7 @@ impl LoopReconciler {
             admitted_at: Instant::now(),
             removed: RemovedTargets::default(),
             seen: None,
-            carried_out: ScrapePlan::default(),
+            carried_out: TargetOwners::default(),
             discovery_deadline: Some(started_at + DISCOVERY_WAIT_MAX),
             handed_over: Vec::new(),
         }
@@ -179,22 +179,22 @@ impl LoopReconciler {
     fn carry_out(
         &mut self,
         ownership: &TargetOwnership,
-        targets: &Arc<TargetList>,
+        targets: &TargetList,
         membership: LiveMembership,
         state_version: u64,
     ) {
-        let (before, targets_before) =
-            std::mem::replace(&mut self.carried_out, (ownership.clone(), targets.clone()));
+        let before = self.carried_out.ownership().clone();
+        let changes = self.carried_out.update(ownership, &targets.targets);
         let cause =
             if *ownership == before { MoveCause::TargetList } else { MoveCause::ControlState(state_version) };
         if ownership.has_joined_others(&before) {
             self.waits.note_join(cause);
         }
         *self.shared.clearance.lock() = Some(ScrapeClearance { membership, released: self.waits.joined() });
-        let replaced = self.end_superfluous(ownership, targets);
-        let of_peers = owned_by_live_peers([&targets_before, targets], &before, ownership);
-        self.start_missing(ownership, targets, replaced, &of_peers, cause);
-        self.removed.update(&targets_before.targets, &targets.targets, TimestampMs::now());
+        let replaced = self.end_superfluous(&changes);
+        let of_peers = owned_by_live_peers(&changes, &before, ownership);
+        self.start_missing(&changes, replaced, &of_peers, cause);
+        self.removed.update(&changes, TimestampMs::now());
         if *ownership != before {
             // Their former owner may have left before it ended their series.
             for target in self.removed.taken_over(&before, ownership) {
@@ -230,54 +230,50 @@ impl LoopReconciler {
 
     /// Ends the loops that are no longer needed. For each loop that a new one replaces, returns the channel on which
     /// its open series arrive.
-    fn end_superfluous(&mut self, ownership: &TargetOwnership, targets: &TargetList) -> ReplacedLoops {
-        let known: HashMap<u64, &Arc<ScrapeTarget>> =
-            targets.targets.iter().map(|target| (target.identity, target)).collect();
-        // If the settings of a target change but not its labels, a new loop replaces its loop.
-        let stays = |identity: &u64, running: &RunningLoop| {
-            let known = known.get(identity);
-            known.is_some_and(|known| known.is_scraped_like(&running.status.target) && ownership.owns(known))
-        };
-        let superfluous: Vec<u64> = self
-            .running
-            .iter()
-            .filter(|(identity, running)| !stays(identity, running))
-            .map(|(identity, _)| *identity)
-            .collect();
+    fn end_superfluous(&mut self, changes: &TargetChanges) -> ReplacedLoops {
+        for target in &changes.removed {
+            self.end_loop(target.identity, LoopEnd::Removed);
+        }
         let mut replaced = ReplacedLoops::new();
         self.handed_over.retain(|status| status.strong_count() > 0);
-        for identity in superfluous {
-            let Some(running) = self.running.remove(&identity) else { continue };
-            let end = if !known.contains_key(&identity) {
-                LoopEnd::Removed
-            } else if known.get(&identity).is_some_and(|known| ownership.owns(known)) {
-                let (sender, receiver) = oneshot::channel();
-                replaced.insert(identity, receiver);
-                LoopEnd::Replaced(sender)
-            } else {
+        for AssignedTarget { target, is_own, .. } in &changes.assigned {
+            let Some(running) = self.running.get(&target.identity) else { continue };
+            if !is_own {
                 self.handed_over.push(Arc::downgrade(&running.status));
-                LoopEnd::HandedOver
-            };
-            // The loop may have ended by itself.
-            drop(running.end.send(end));
+                self.end_loop(target.identity, LoopEnd::HandedOver);
+            } else if !target.is_scraped_like(&running.status.target) {
+                // The settings of the target have changed but not its labels, so a new loop replaces its loop.
+                let (sender, receiver) = oneshot::channel();
+                replaced.insert(target.identity, receiver);
+                self.end_loop(target.identity, LoopEnd::Replaced(sender));
+            }
         }
         replaced
     }
 
+    fn end_loop(&mut self, identity: u64, end: LoopEnd) {
+        if let Some(running) = self.running.remove(&identity) {
+            // The loop may have ended by itself.
+            drop(running.end.send(end));
+        }
+    }
+
     fn start_missing(
         &mut self,
-        ownership: &TargetOwnership,
-        targets: &TargetList,
+        changes: &TargetChanges,
         mut replaced: ReplacedLoops,
         of_peers: &HashSet<u64>,
         cause: MoveCause,
     ) {
         let mut wait_for_peers = None;
         // A target may have begun to wait just now, while a peer still scrapes it.
-        let waited: HashSet<u64> = self.waiting.drain(..).map(|status| status.target.identity).collect();
+        let waited: HashSet<u64> = self.waiting.iter().map(|status| status.target.identity).collect();
+        // Those that waited are tried again, unless they have changed: then the changes say what becomes of them.
+        let changed: HashSet<u64> = changes.list_identities().filter(|one| waited.contains(one)).collect();
+        let mut new: Vec<_> = self.waiting.drain(..).map(|status| status.target.clone()).collect();
+        new.retain(|target| !changed.contains(&target.identity));
         let mut statuses = Vec::new();
-        let mut new = Vec::new();
-        for target in ownership.owned(&targets.targets) {
+        for AssignedTarget { target, .. } in changes.assigned.iter().filter(|assigned| assigned.is_own) {
             if let Some(running) = self.running.get(&target.identity) {
                 running.status.set_origin(&target.origin);
             } else if replaced.contains_key(&target.identity) {
@@ -308,15 +304,17 @@ impl LoopReconciler {
 
     /// Publishes the owned targets, and a share of the dropped ones, so that each is shown by one scraper.
     fn show(&self, ownership: &TargetOwnership, targets: &TargetList) {
-        let dropped = targets.dropped.iter().filter(|dropped| ownership.shows(dropped));
+        // The loops follow an ownership that is settled. Under any other, they are those of an earlier one.
+        let is_settled = ownership.settled_membership().is_some();
         let statuses = self.running.values().map(|running| &running.status).chain(&self.waiting);
-        let statuses: Vec<_> = statuses.filter(|status| ownership.owns(&status.target)).collect();
+        let statuses: Vec<_> =
+            statuses.filter(|status| is_settled || ownership.owns(&status.target)).collect();
         let active = statuses.iter().map(|status| (status.target.identity, Arc::clone(status)));
         self.board.show(ReportedTargets {
             active: active.collect(),
-            dropped: dropped.cloned().collect(),
+            dropped: ownership.list_shown(&targets.dropped),
             handed_over: self.handed_over.clone(),
-            is_complete: ownership.settled_membership().is_some() && !awaits_discovery(ownership, targets),
+            is_complete: is_settled && !awaits_discovery(ownership, targets),
         });
         let mut owned: HashMap<&str, usize> = HashMap::new();
         for status in statuses {
@@ -358,16 +356,18 @@ fn awaits_discovery(ownership: &TargetOwnership, targets: &TargetList) -> bool {
     !targets.has_all_jobs || searching.any(|(job, health)| !ownership.is_behind(job, health.missing_sources))
 }
 
-/// Returns the targets whose former owners still run, and so may still scrape them. A peer may have known a target before this scraper did, so
-/// both the former and the present list count.
+/// Returns the own targets among the changed ones whose former owners still run, and so may still scrape them. A peer may have known a target
+/// before this scraper did, so both its former and its present form count.
 fn owned_by_live_peers(
-    lists: [&TargetList; 2],
+    changes: &TargetChanges,
     before: &TargetOwnership,
     now: &TargetOwnership,
 ) -> HashSet<u64> {
     let mut identities = HashSet::new();
-    for target in lists.iter().flat_map(|list| &list.targets) {
-        if before.owner(target).is_some_and(|owner| now.is_live_peer(owner)) {
+    for AssignedTarget { target, former_owner, .. } in
+        changes.assigned.iter().filter(|assigned| assigned.is_own)
+    {
+        if [*former_owner, before.owner(target)].into_iter().flatten().any(|owner| now.is_live_peer(owner)) {
             identities.insert(target.identity);
         }
     }

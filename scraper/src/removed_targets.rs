@@ -3,11 +3,12 @@
 //! An owner that stops or is killed around a target's removal leaves its series open, and nobody scrapes the target again. So the scraper that
 //! would have taken it over ends them.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use model::TimestampMs;
 
+use crate::owners::TargetChanges;
 use crate::ownership::TargetOwnership;
 use crate::target::ScrapeTarget;
 
@@ -28,20 +29,13 @@ pub(crate) struct RemovedTargets(HashMap<u64, RemovedTarget>);
 
 impl RemovedTargets {
     /// Follows a change of the list of all targets.
-    pub(crate) fn update(
-        &mut self,
-        before: &[Arc<ScrapeTarget>],
-        now: &[Arc<ScrapeTarget>],
-        now_ms: TimestampMs,
-    ) {
-        let present: HashSet<u64> = now.iter().map(|target| target.identity).collect();
-        self.0.retain(|identity, removed| {
-            !present.contains(identity) && now_ms.ms_since(removed.removed_ms) < REMEMBERED_MS
-        });
-        for target in before {
-            if !present.contains(&target.identity) && self.0.len() < TARGETS_MAX {
-                self.0.insert(target.identity, RemovedTarget { target: target.clone(), removed_ms: now_ms });
-            }
+    pub(crate) fn update(&mut self, changes: &TargetChanges, now_ms: TimestampMs) {
+        self.0.retain(|_, removed| now_ms.ms_since(removed.removed_ms) < REMEMBERED_MS);
+        for assigned in &changes.assigned {
+            self.0.remove(&assigned.target.identity);
+        }
+        for target in changes.removed.iter().take(TARGETS_MAX - self.0.len()) {
+            self.0.insert(target.identity, RemovedTarget { target: target.clone(), removed_ms: now_ms });
         }
     }
 

@@ -1,12 +1,13 @@
 //! Builds the list of all targets of all jobs from the discovered groups.
 //!
 //! Relabelling thousands of pods costs as much as scraping many of them, and few of them change at a time: the targets
-//! of a group are kept as long as the group and its job stay the same.
+//! of a group are kept as long as the group and its job stay the same. So are the placements of a job, as long as all its groups do.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use discovery::{DiscoveryConfig, FoundTargets, ScrapeConfig, TargetGroup};
+use hashbrown::{HashMap, HashSet};
 use tracing::warn;
 
 use crate::discovery::JobHealth;
@@ -41,18 +42,27 @@ struct JobTargets {
     made: HashMap<usize, (Arc<TargetGroup>, Arc<[PopulatedTarget]>)>,
     /// In the order of discovery.
     groups: Vec<Arc<[PopulatedTarget]>>,
+    /// The targets of those groups, with their placements.
+    placed: Vec<Arc<ScrapeTarget>>,
 }
 
 impl JobTargets {
     fn new(config: &Arc<ScrapeConfig>) -> Self {
         let fixed = config.static_configs.iter().map(|group| Arc::new(TargetGroup::from(group)));
-        Self { job: ScrapeJob::new(config), fixed: fixed.collect(), made: HashMap::new(), groups: Vec::new() }
+        Self {
+            job: ScrapeJob::new(config),
+            fixed: fixed.collect(),
+            made: HashMap::new(),
+            groups: Vec::new(),
+            placed: Vec::new(),
+        }
     }
 
     /// Updates the targets of changed groups.
     fn update(&mut self, found: impl Iterator<Item = Arc<TargetGroup>>) {
         let mut before = std::mem::take(&mut self.made);
-        self.groups.clear();
+        self.made.reserve(before.len());
+        let former_groups = std::mem::take(&mut self.groups);
         for group in self.fixed.iter().cloned().chain(found) {
             let address = Arc::as_ptr(&group).addr();
             let made = match before.remove(&address) {
@@ -71,25 +81,22 @@ impl JobTargets {
             self.groups.push(made.clone());
             self.made.insert(address, (group, made));
         }
+        if !self.groups.iter().map(Arc::as_ptr).eq(former_groups.iter().map(Arc::as_ptr)) {
+            self.placed = self.place();
+        }
     }
 
-    fn add_to(&self, list: &mut TargetList) {
-        let config = &self.job.config;
-        let mut targets = Vec::new();
-        let mut dropped = Vec::new();
-        for one in self.groups.iter().flat_map(|group| group.iter()) {
-            match one {
-                PopulatedTarget::Target(target) => targets.push(target),
-                PopulatedTarget::Faulty(_) => {}
-                PopulatedTarget::Dropped(one) => dropped.push(one.clone()),
-            }
-        }
-        if let kept @ 1.. = config.limits.dropped_targets_kept {
-            dropped.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
-        }
-        list.dropped.extend(dropped);
-        let mut targets = placement::place(&targets);
-        let limit = config.limits.targets;
+    fn populated(&self) -> impl Iterator<Item = &PopulatedTarget> {
+        self.groups.iter().flat_map(|group| group.iter())
+    }
+
+    fn place(&self) -> Vec<Arc<ScrapeTarget>> {
+        let targets = self.populated().filter_map(|one| match one {
+            PopulatedTarget::Target(target) => Some(target),
+            PopulatedTarget::Faulty(_) | PopulatedTarget::Dropped(_) => None,
+        });
+        let mut targets = placement::place(&Vec::from_iter(targets));
+        let limit = self.job.config.limits.targets;
         if limit > 0 && targets.len() as u64 > limit {
             let over = Some(targets.len());
             let marked = |target: &Arc<ScrapeTarget>| ScrapeTarget {
@@ -98,7 +105,21 @@ impl JobTargets {
             };
             targets = targets.iter().map(|target| Arc::new(marked(target))).collect();
         }
-        list.targets.extend(targets);
+        targets
+    }
+
+    fn add_to(&self, list: &mut TargetList) {
+        let config = &self.job.config;
+        let dropped = self.populated().filter_map(|one| match one {
+            PopulatedTarget::Dropped(dropped) => Some(dropped),
+            PopulatedTarget::Target(_) | PopulatedTarget::Faulty(_) => None,
+        });
+        let dropped_max = match config.limits.dropped_targets_kept {
+            0 => usize::MAX,
+            kept => usize::try_from(kept).unwrap_or(usize::MAX),
+        };
+        list.dropped.extend(dropped.take(dropped_max).cloned());
+        list.targets.extend_from_slice(&self.placed);
         list.jobs.push((config.clone(), self.groups.iter().map(|group| group.len()).sum()));
     }
 }
@@ -133,7 +154,7 @@ impl ListMaker {
             self.jobs.insert(config.job_name.clone(), known);
         }
         // Two jobs would give one target to two scrapers, which would write the same series.
-        let mut identities = HashSet::new();
+        let mut identities = HashSet::with_capacity(list.targets.len());
         list.targets.retain(|target| identities.insert(target.identity));
         list
     }
@@ -148,7 +169,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::populate::before_relabeling;
 
-    fn jobs(text: &str) -> Vec<Arc<ScrapeConfig>> {
+    pub(crate) fn jobs(text: &str) -> Vec<Arc<ScrapeConfig>> {
         let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };
         let config =
             discovery::Config::parse(text, sources).unwrap_or_else(|error| panic!("{text}: {error}"));
