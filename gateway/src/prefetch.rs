@@ -6,10 +6,9 @@
 //!
 //! Blocks that are merged or deleted are closed, or their indexes would fill all memory for open blocks.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster::{BlockState, ClusterMember, ControlState, MemberRole, rendezvous};
+use cluster::{BlockState, Catalogue, ClusterMember, ControlState, MemberRole, rendezvous};
 use futures::future::join_all;
 use model::{BlockId, BlockMeta, NodeId};
 use tokio::sync::watch;
@@ -56,8 +55,7 @@ impl PrefetchWorker {
         let mut state = Arc::clone(&*states.wait_for(|state| own(state).is_some()).await?);
         // Other names belong to other nodes.
         let own = own(&state).expect("it was waited for");
-        let mut known = BTreeSet::new();
-        let mut backlog = self.backlog(take_new(&state, own, self.replicas, &mut known));
+        let mut backlog = self.backlog(list_new(&Catalogue::default(), &state, own, self.replicas));
         loop {
             if self.blocks.cache_dir().is_some_and(|cache| cache.is_short_of_room()) {
                 backlog.clear();
@@ -69,21 +67,15 @@ impl PrefetchWorker {
             }
             states.changed().await?;
             let before = std::mem::replace(&mut state, Arc::clone(&states.borrow_and_update()));
-            self.close_replaced(&before, &state);
-            for meta in take_new(&state, own, self.replicas, &mut known) {
+            // Most commands leave the catalogue alone. Blocks that come from another gateway are left to their first query.
+            if Arc::ptr_eq(&before.catalogue, &state.catalogue) {
+                continue;
+            }
+            list_replaced(&before.catalogue, &state.catalogue).for_each(|id| self.blocks.close(id));
+            for meta in list_new(&before.catalogue, &state, own, self.replicas) {
                 if let Err(error) = self.blocks.get(&meta).await {
                     tracing::debug!(block = %meta.id, %error, "cannot open a new block ahead of queries");
                 }
-            }
-        }
-    }
-
-    /// Closes the blocks that stopped being active, and those that left the catalogue: an earlier query may have opened them again.
-    fn close_replaced(&self, before: &ControlState, state: &ControlState) {
-        for entry in before.catalogue.iter() {
-            let now = state.catalogue.get(entry.meta.id);
-            if now.is_none_or(|now| entry.state == BlockState::Active && now.state != BlockState::Active) {
-                self.blocks.close(entry.meta.id);
             }
         }
     }
@@ -112,13 +104,17 @@ impl PrefetchWorker {
     }
 }
 
-/// Returns the blocks that `own` owns and that are not in `known`, and sets `known` to the current blocks.
-fn take_new(
-    state: &ControlState,
-    own: NodeId,
-    replicas: usize,
-    known: &mut BTreeSet<BlockId>,
-) -> Vec<BlockMeta> {
+/// Returns the blocks that stopped being active, and those that left the catalogue: an earlier query may have opened them again.
+fn list_replaced<'a>(before: &'a Catalogue, now: &'a Catalogue) -> impl Iterator<Item = BlockId> {
+    let replaced = before.unshared_with(now).filter(|entry| {
+        let now = now.get(entry.meta.id);
+        now.is_none_or(|now| entry.state == BlockState::Active && now.state != BlockState::Active)
+    });
+    replaced.map(|entry| entry.meta.id)
+}
+
+/// Returns the active blocks that `own` owns, and that an earlier catalogue lacks.
+fn list_new(before: &Catalogue, state: &ControlState, own: NodeId, replicas: usize) -> Vec<BlockMeta> {
     let gateways: Vec<NodeId> = state.live(MemberRole::Gateway).map(|member| member.node).collect();
     let is_own = |meta: &BlockMeta| {
         rendezvous::for_shard(meta.shard, gateways.iter().copied())
@@ -126,8 +122,5 @@ fn take_new(
             .take(replicas)
             .any(|node| *node == own)
     };
-    let new = state.catalogue.active().filter(|meta| !known.contains(&meta.id) && is_own(meta));
-    let new = new.cloned().collect();
-    *known = state.catalogue.iter().map(|entry| entry.meta.id).collect();
-    new
+    state.catalogue.active_beyond(before).filter(|meta| is_own(meta)).cloned().collect()
 }

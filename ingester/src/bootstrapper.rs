@@ -111,8 +111,9 @@ impl ClusterBootstrapper {
     async fn add_shipped(&self, manifest: &mut ControlState) -> Result<Option<AlertStates>, ShippingError> {
         let objects = &*self.bucket.objects;
         let shipped = shipping::survey(objects, manifest).await?;
-        manifest.ha_pairs = shipping::replay::ha_pairs(&self.bucket, manifest, &shipped).await?;
-        ha_spans::end_elections(&mut manifest.ha_pairs, TimestampMs::now());
+        let mut ha_pairs = shipping::replay::ha_pairs(&self.bucket, manifest, &shipped).await?;
+        ha_spans::end_elections(&mut ha_pairs, TimestampMs::now());
+        manifest.ha_pairs = ha_pairs.into();
         let origin = shipped.origin;
         // In a drill the owner goes on: its logs may lack samples by now that only a later manifest has blocks for.
         let newest = bootstrap::list_manifests(objects).await?.pop().map(|object| object.location);

@@ -30,8 +30,8 @@ use crate::scraper_wait::ScraperWait;
 pub(crate) const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);
 /// The pause while there is no membership, and after an attempt that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// How many groups of a ruler ask for their lease or their state at once. Thousands of calls would delay its heartbeats until it
-/// lost all groups again.
+/// How many groups of a ruler ask for their lease or their state, or give their lease back, at once. Thousands of calls would delay its
+/// heartbeats until it lost all groups again.
 pub(crate) const TAKEOVERS_AT_ONCE_MAX: usize = 64;
 /// A worker pauses this long for each lease of the cluster between two looks at the control state. So all workers together look
 /// at most 4,000 times a second, however fast that state changes.
@@ -338,6 +338,7 @@ impl GroupWorker {
 
     /// Gives the lease back.
     async fn give_back(&self, epoch: Epoch) {
+        let _permit = self.takeovers.acquire().await.expect("nothing closes the semaphore");
         let fence = LeaseFence { lease: self.lease.clone(), epoch };
         if let Err(error) = self.evaluator.session.release_lease(&fence).await {
             warn!(lease = self.lease, error = chain(&error), "cannot release the lease of a rule group");

@@ -108,5 +108,5 @@ pub(crate) async fn ha_pairs(
             Err(error) => return Err(error),
         }
     }
-    Ok(ha_spans::cut(manifest.ha_pairs.clone(), until_ms))
+    Ok(ha_spans::cut((*manifest.ha_pairs).clone(), until_ms))
 }

@@ -218,6 +218,11 @@ impl Catalogue {
         self.blocks.active_beyond(&other.blocks)
     }
 
+    /// Returns all blocks that another version of the catalogue lacks or has in another state, and their neighbours in the same pages.
+    pub fn unshared_with<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<BlockEntry>> {
+        self.blocks.unshared_with(&other.blocks)
+    }
+
     /// Returns what the blocks that queries read cover; `None` if there are none.
     pub fn extent(&self) -> Option<BlockExtent> {
         self.blocks.extent()

@@ -10,6 +10,8 @@
 
 mod spans;
 
+use std::sync::Arc;
+
 use model::TimestampMs;
 use serde::{Deserialize, Serialize};
 
@@ -91,7 +93,9 @@ impl ControlState {
         at_ms: TimestampMs,
     ) -> Result<ControlResponse, StateError> {
         self.make_room_for_pair(&pair, at_ms)?;
-        let elected = self.ha_pairs.entry(pair).or_insert_with(|| ElectedReplica::new(replica, at_ms));
+        let elected = Arc::make_mut(&mut self.ha_pairs)
+            .entry(pair)
+            .or_insert_with(|| ElectedReplica::new(replica, at_ms));
         elected.hear(replica, at_ms);
         Ok(ControlResponse::Elected { replica: elected.replica.clone() })
     }
@@ -102,7 +106,7 @@ impl ControlState {
         report: &HaReport,
     ) -> Result<ControlResponse, StateError> {
         self.make_room_for_pair(&pair, report.at_ms)?;
-        let elected = self.ha_pairs.entry(pair).or_default();
+        let elected = Arc::make_mut(&mut self.ha_pairs).entry(pair).or_default();
         if let Some(changed) = elected.after(report) {
             *elected = ElectedReplica { version: Some(self.version), ..changed };
         }
@@ -112,7 +116,7 @@ impl ControlState {
     fn make_room_for_pair(&mut self, pair: &str, at_ms: TimestampMs) -> Result<(), StateError> {
         self.check_room_for_pair(pair, at_ms)?;
         if self.ha_pairs.len() >= PAIRS_MAX && !self.ha_pairs.contains_key(pair) {
-            self.ha_pairs.retain(|_, elected| !elected.is_silent(at_ms));
+            Arc::make_mut(&mut self.ha_pairs).retain(|_, elected| !elected.is_silent(at_ms));
         }
         Ok(())
     }

@@ -64,7 +64,7 @@ pub use ha_pair::{ElectedReplica, HaReport, PAIRS_MAX};
 pub use history::HistoryChange;
 pub use import::{ImportState, ImportUnit};
 pub use job::{BadBlock, CompactionJob, DownsamplingOrder, JobId, JobOrder};
-pub use lease::Lease;
+pub use lease::{Lease, Leases};
 pub use level::{ClusterLevel, MemberRelease, RELEASE};
 pub use limits::{SeriesLimits, ShardLimits};
 pub use member::{ClusterMember, MemberRole};

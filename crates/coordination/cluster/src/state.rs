@@ -11,7 +11,7 @@ use crate::catalogue::Catalogue;
 use crate::command::{ControlCommand, ControlResponse, LeaseFence};
 use crate::error::{FormatError, decode_json};
 use crate::ha_pair::ElectedReplica;
-use crate::lease::Lease;
+use crate::lease::Leases;
 use crate::level::ClusterLevel;
 use crate::limits::SeriesLimits;
 use crate::member::{ClusterMember, MemberRole};
@@ -143,13 +143,13 @@ pub struct ControlState {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<ClusterRetention>,
     /// Leases by name.
-    pub leases: BTreeMap<String, Lease>,
+    pub leases: Leases,
     /// Metrics pushed by batch jobs.
     #[serde(default)]
     pub pushed: Arc<PushedGroups>,
     /// Elected replica of each HA pair.
     #[serde(default)]
-    pub ha_pairs: BTreeMap<String, ElectedReplica>,
+    pub ha_pairs: Arc<BTreeMap<String, ElectedReplica>>,
     /// Limits on the number of series.
     #[serde(default, skip_serializing_if = "has_no_limits")]
     pub series_limits: Arc<SeriesLimits>,
@@ -239,11 +239,20 @@ impl ControlState {
         u64::from(recoveries) * RECOVERY_LEAP + self.version % RECOVERY_LEAP
     }
 
-    /// Returns what a scraper needs: the state without its parts that grow with the data. Commands must not be applied to it.
+    /// Returns what a scraper needs: the state without its parts that grow with the data or the rules. Commands must not be applied to it.
     #[must_use]
     pub fn summary(&self) -> Self {
-        let (catalogue, pushed, uploaded_rules) = Default::default();
-        Self { catalogue, pushed, uploaded_rules, ha_pairs: BTreeMap::new(), last_epoch: 0, ..self.clone() }
+        let (catalogue, leases, pushed, ha_pairs, query_blocks, uploaded_rules) = Default::default();
+        Self {
+            catalogue,
+            leases,
+            pushed,
+            ha_pairs,
+            query_blocks,
+            uploaded_rules,
+            last_epoch: 0,
+            ..self.clone()
+        }
     }
 
     /// Encodes the state as JSON.
@@ -327,7 +336,7 @@ impl ControlState {
         self.wanted_settings.remove(&node);
         self.scrape_jobs.remove(&node);
         self.tenant_rates.remove(&node);
-        self.leases.retain(|_, lease| lease.holder != node);
+        self.leases.remove_held_by(node);
         if self.catalogue.jobs().any(|(_, job)| job.lease.holder == node) {
             Arc::make_mut(&mut self.catalogue).abort_jobs_of(node);
         }

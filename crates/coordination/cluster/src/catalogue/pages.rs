@@ -182,11 +182,16 @@ impl PagedBlocks {
 
     /// Returns the active blocks that another map lacks.
     pub(super) fn active_beyond<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a BlockMeta> {
+        let active = self.unshared_with(other).filter(|entry| entry.state == BlockState::Active);
+        active.map(|entry| &entry.meta).filter(|meta| !other.contains_key(&meta.id))
+    }
+
+    /// Returns the blocks of the pages that another map does not share.
+    pub(super) fn unshared_with<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<BlockEntry>> {
         let differs = |(key, page): &(&BlockId, &Arc<BlockPage>)| {
             other.pages.get(key).is_none_or(|known| !Arc::ptr_eq(known, page))
         };
-        let pages = self.pages.iter().filter(differs);
-        pages.flat_map(|(_, page)| page.active()).filter(|meta| !other.contains_key(&meta.id))
+        self.pages.iter().filter(differs).flat_map(|(_, page)| page.entries.values())
     }
 
     pub(super) fn extent(&self) -> Option<BlockExtent> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::ControlState;
-use crate::GroupPlacement;
+use crate::{GroupPlacement, Leases};
 
 impl ControlState {
     /// Returns whether a recovery from either state gives the same cluster, apart from pushed groups and HA pairs, which change
@@ -19,8 +19,8 @@ impl ControlState {
         part.last_epoch = 0;
         part.has_bucket = false;
         part.members.clear();
-        part.leases.clear();
-        part.ha_pairs.clear();
+        part.leases = Leases::default();
+        part.ha_pairs = Arc::default();
         part.scrape_jobs.clear();
         part.tenant_rates.clear();
         part.pushed = Arc::default();

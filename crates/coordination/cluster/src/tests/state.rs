@@ -324,3 +324,20 @@ fn the_jobs_of_a_scraper_end_with_its_membership() {
     assert!(matches!(state.apply(report), ControlResponse::Refused(StateError::Fenced(_))));
     assert!(state.scrape_jobs.is_empty());
 }
+
+#[test]
+fn a_lease_changes_nothing_for_scrapers_and_copies_no_ha_pairs() {
+    let mut state = bootstrapped();
+    let ControlResponse::Joined { node, epoch } = state.apply(join("r", MemberRole::Ruler, "")) else {
+        panic!("it joins");
+    };
+    let before = state.clone();
+    state.apply(ControlCommand::AcquireLease { lease: "ruler/f/g".to_owned(), node, member_epoch: epoch });
+    assert_eq!(state.leases.len(), 1);
+    assert!(std::sync::Arc::ptr_eq(&state.ha_pairs, &before.ha_pairs));
+    let mut summary = state.summary();
+    summary.version = before.version;
+    assert_eq!(summary, before.summary());
+    let text = String::from_utf8(summary.encode()).expect("it is JSON");
+    assert!(text.contains(r#""leases":{}"#), "earlier releases need the field: {text}");
+}

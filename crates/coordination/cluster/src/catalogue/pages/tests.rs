@@ -27,6 +27,18 @@ fn a_change_copies_one_page() {
 }
 
 #[test]
+fn the_changes_between_two_versions_are_found_in_few_blocks() {
+    let before = in_order(1..20_000);
+    let mut after = before.clone();
+    assert_eq!(before.unshared_with(&after).count(), 0);
+    after.remove(BlockId(2500));
+    after.insert(BlockId(30_000), entry(30_000, 0));
+    let read: Vec<BlockId> = before.unshared_with(&after).map(|entry| entry.meta.id).collect();
+    assert!(read.contains(&BlockId(2500)) && read.len() < 600, "{} blocks", read.len());
+    assert_eq!(Vec::from_iter(after.active_beyond(&before).map(|meta| meta.id)), [BlockId(30_000)]);
+}
+
+#[test]
 fn only_its_own_pages_make_a_catalogue() {
     let blocks = in_order(1..500);
     let decoded =
