@@ -8,6 +8,7 @@
 //! repeat the whole append, because a sample that is sent twice is stored once.
 
 mod join;
+mod refused;
 mod reserve;
 mod send;
 

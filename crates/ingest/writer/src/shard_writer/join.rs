@@ -4,24 +4,24 @@
 //! 1. The parts of a push wait for the next [`storage::WRITE_TICK`].
 //! 2. The parts of each shard are sent as one batch. If the shard stores all of it, that answers all of them.
 //! 3. Otherwise each part is sent again alone, which tells each sender its own outcome. What was stored counts as duplicates.
+//! 4. A part that is refused alone shows whose fault it was. Later parts with any of its series are not joined, until one is stored whole.
 //!
 //! A push reserves memory only while its sender waits. So a batch ends when any of its senders leaves, and the other parts go on alone.
 //!
 //! Shards do not wait for one another, so one without a leader delays only the pushes that have samples for it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster::{ClusterLevel, ControlState};
 use futures::future::{join_all, select_all};
-use model::{ShardId, TimestampMs};
+use model::TimestampMs;
 use parking_lot::Mutex;
 use storage::{AppendOutcome, StorageError, time_to_write_tick};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument as _, Span};
 
+use super::refused::RefusedSeries;
 use super::send::SampleOrigin;
 use super::{PartResult, ShardAppend, ShardWriter, writer_stopped};
 use crate::parts::{PartSize, ShardPart};
@@ -29,8 +29,6 @@ use crate::parts::{PartSize, ShardPart};
 /// Once this many pushes wait, they are sent without waiting for the tick. Each holds one of the intake's 128 slots
 /// while it waits.
 const WAITING_PUSHES_MAX: usize = 64;
-/// How long a shard's parts are not joined after a refusal. Its cause usually lasts, and each joined batch would be sent in vain.
-const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
 /// Returns whether pushes may wait in a cluster. A later push can overtake one that waits, so shards must accept samples out of order.
 pub(super) fn may_wait(state: &ControlState) -> bool {
@@ -48,6 +46,8 @@ pub(super) fn is_joinable(part: &ShardPart) -> bool {
 /// A part of a push, and the way back to that push.
 pub(super) struct WaitingPart {
     part: ShardPart,
+    /// Whether it has [`RefusedSeries`], and so gets a batch of its own.
+    was_refused: bool,
     deadline: Instant,
     span: Span,
     reply: oneshot::Sender<PartReply>,
@@ -65,8 +65,7 @@ pub(super) struct WaitingPushes {
     queue: Mutex<PushQueue>,
     /// Tells [`Self::take_due`] that the queue is due sooner than before.
     due_changed: Notify,
-    /// Until when the parts of a shard are not joined.
-    paused_until: Mutex<BTreeMap<ShardId, Instant>>,
+    refused: RefusedSeries,
 }
 
 #[derive(Default)]
@@ -86,16 +85,19 @@ impl WaitingPushes {
         deadline: Instant,
     ) -> Result<Vec<oneshot::Receiver<PartReply>>, StorageError> {
         let span = Span::current();
+        let mut waiting = Vec::with_capacity(parts.len());
+        let mut replies = Vec::with_capacity(parts.len());
+        for part in parts {
+            let (reply, receiver) = oneshot::channel();
+            let was_refused = self.refused.contains_any(&part);
+            waiting.push(WaitingPart { part, was_refused, deadline, span: span.clone(), reply });
+            replies.push(receiver);
+        }
         let mut queue = self.queue.lock();
         if queue.is_closed {
             return Err(writer_stopped());
         }
-        let mut replies = Vec::with_capacity(parts.len());
-        for part in parts {
-            let (reply, receiver) = oneshot::channel();
-            queue.parts.push(WaitingPart { part, deadline, span: span.clone(), reply });
-            replies.push(receiver);
-        }
+        queue.parts.append(&mut waiting);
         queue.pushes += 1;
         if queue.pushes == 1 {
             queue.due = Some(Instant::now() + time_to_write_tick(TimestampMs::now()));
@@ -127,28 +129,38 @@ impl WaitingPushes {
         *self.queue.lock() = PushQueue { is_closed: true, ..PushQueue::default() };
     }
 
-    /// Groups the parts whose senders still wait into batches. Those of one shard keep their order.
-    fn group_into_batches(&self, mut parts: Vec<WaitingPart>) -> Vec<Vec<WaitingPart>> {
-        let mut paused_until = self.paused_until.lock();
-        paused_until.retain(|_, until| Instant::now() < *until);
-        parts.retain(|waiting| !waiting.reply.is_closed());
-        parts.sort_by_key(|waiting| waiting.part.shard);
-        let mut batches: Vec<Vec<WaitingPart>> = Vec::new();
-        let mut size = PartSize::default();
-        for waiting in parts {
-            let shard = waiting.part.shard;
-            size = size.plus(waiting.part.size);
-            let may_join = !size.is_full() && !paused_until.contains_key(&shard);
-            match batches.last_mut() {
-                Some(batch) if may_join && batch[0].part.shard == shard => batch.push(waiting),
-                _ => {
-                    size = waiting.part.size;
-                    batches.push(vec![waiting]);
-                }
+    /// Notes what became of a part that had a batch of its own.
+    fn note_result(&self, (part, result): &PartResult, deadline: Instant) {
+        match result {
+            Ok(ShardAppend::Appended(outcome)) if outcome.refused() == 0 => self.refused.remove(part),
+            // A split, or a shard without a leader, says nothing about the sender.
+            Ok(ShardAppend::Misplaced) => {}
+            Err(_) if Instant::now() >= deadline => {}
+            Ok(ShardAppend::Appended(_)) | Err(_) => self.refused.add(part),
+        }
+    }
+}
+
+/// Groups the parts whose senders still wait into batches. Those of one batch keep their order.
+fn group_into_batches(mut parts: Vec<WaitingPart>) -> Vec<Vec<WaitingPart>> {
+    parts.retain(|waiting| !waiting.reply.is_closed());
+    // The refused ones come last, so that no other part joins them.
+    parts.sort_by_key(|waiting| (waiting.part.shard, waiting.was_refused));
+    let mut batches: Vec<Vec<WaitingPart>> = Vec::new();
+    let mut size = PartSize::default();
+    for waiting in parts {
+        let shard = waiting.part.shard;
+        size = size.plus(waiting.part.size);
+        let may_join = !size.is_full() && !waiting.was_refused;
+        match batches.last_mut() {
+            Some(batch) if may_join && batch[0].part.shard == shard => batch.push(waiting),
+            _ => {
+                size = waiting.part.size;
+                batches.push(vec![waiting]);
             }
         }
-        batches
     }
+    batches
 }
 
 impl ShardWriter {
@@ -173,14 +185,16 @@ impl ShardWriter {
             PartReply::Done(result) => Ok(result),
             // Boxed, since this is rare and its future is large.
             PartReply::SendAlone(part) => {
-                Ok(Box::pin(self.append_alone(part, SampleOrigin::PushedOnTick, deadline)).await)
+                let result = Box::pin(self.append_alone(part, SampleOrigin::PushedOnTick, deadline)).await;
+                self.waiting_pushes.note_result(&result, deadline);
+                Ok(result)
             }
         }
     }
 
     /// Sends the parts of one tick. They share a task, so that the batches for one leader share a message.
     pub(super) async fn send_waiting(self: Arc<Self>, parts: Vec<WaitingPart>) {
-        let batches = self.waiting_pushes.group_into_batches(parts);
+        let batches = group_into_batches(parts);
         join_all(batches.into_iter().map(|batch| self.send_joined(batch))).await;
     }
 
@@ -211,49 +225,50 @@ impl ShardWriter {
         };
         if origin == SampleOrigin::PushedOnTick {
             let WaitingPart { part, reply, .. } = batch.remove(0);
-            drop(reply.send(PartReply::Done((part, result))));
+            let result = (part, result);
+            self.waiting_pushes.note_result(&result, deadline);
+            drop(reply.send(PartReply::Done(result)));
             return;
         }
         for WaitingPart { part, reply, .. } in batch {
             // The sender of this part may have given up.
-            drop(reply.send(self.reply_to_joined(part, &result, deadline)));
+            drop(reply.send(reply_to_joined(part, &result, deadline)));
         }
     }
+}
 
-    /// Decides what the result of a joined batch means for one of its parts.
-    fn reply_to_joined(
-        &self,
-        part: ShardPart,
-        result: &Result<ShardAppend, StorageError>,
-        deadline: Instant,
-    ) -> PartReply {
-        match result {
-            Ok(ShardAppend::Appended(outcome)) if outcome.refused() == 0 => {
-                let outcome = AppendOutcome {
-                    accepted: part.data.samples.len() as u64,
-                    // The shard does not say whose they were, so none of the pushes counts them as written.
-                    dropped_exemplars: outcome.dropped_exemplars.min(part.data.exemplars.len() as u64),
-                    ..AppendOutcome::default()
-                };
-                PartReply::Done((part, Ok(ShardAppend::Appended(outcome))))
-            }
-            // Nothing was stored, and each push divides its part by the new shard map.
-            Ok(ShardAppend::Misplaced) => PartReply::Done((part, Ok(ShardAppend::Misplaced))),
-            // No leader has answered in time, which is no sender's fault.
-            Err(error) if Instant::now() >= deadline => {
-                PartReply::Done((part, Err(StorageError::new(error.kind, error.message.clone()))))
-            }
-            // The samples of any one sender may be the cause.
-            Ok(ShardAppend::Appended(_)) | Err(_) => {
-                self.waiting_pushes.paused_until.lock().insert(part.shard, Instant::now() + REFUSAL_PAUSE);
-                PartReply::SendAlone(part)
-            }
+/// Decides what the result of a joined batch means for one of its parts.
+fn reply_to_joined(
+    part: ShardPart,
+    result: &Result<ShardAppend, StorageError>,
+    deadline: Instant,
+) -> PartReply {
+    match result {
+        Ok(ShardAppend::Appended(outcome)) if outcome.refused() == 0 => {
+            let outcome = AppendOutcome {
+                accepted: part.data.samples.len() as u64,
+                // The shard does not say whose they were, so none of the pushes counts them as written.
+                dropped_exemplars: outcome.dropped_exemplars.min(part.data.exemplars.len() as u64),
+                ..AppendOutcome::default()
+            };
+            PartReply::Done((part, Ok(ShardAppend::Appended(outcome))))
         }
+        // Nothing was stored, and each push divides its part by the new shard map.
+        Ok(ShardAppend::Misplaced) => PartReply::Done((part, Ok(ShardAppend::Misplaced))),
+        // No leader has answered in time, which is no sender's fault.
+        Err(error) if Instant::now() >= deadline => {
+            PartReply::Done((part, Err(StorageError::new(error.kind, error.message.clone()))))
+        }
+        // The samples of any one sender may be the cause.
+        Ok(ShardAppend::Appended(_)) | Err(_) => PartReply::SendAlone(part),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+    use std::time::Duration;
+
     use ::tests::control::{LONG_LEASE, MemControl};
     use cluster::{MemberRole, ShardMap};
     use futures::FutureExt as _;
@@ -264,24 +279,28 @@ mod tests {
     use super::*;
     use crate::{AppendData, HandleSample, SeriesHandle, WriterConfig, WriterMetrics, divide};
 
-    /// Queues a push of so many series for two shards.
+    /// Divides a push of the series with these numbers between two shards.
+    fn make_parts(series: Range<usize>) -> Vec<ShardPart> {
+        let mut data = AppendData::default();
+        for number in series {
+            let handle = SeriesHandle::new(LabelSet::from_pairs([("__name__", format!("m{number}"))]));
+            data.samples.push(HandleSample::float(handle, TimestampMs(1), 0.0));
+        }
+        divide(&ShardMap::even(vec![vec![NodeId(1)]; 2]), data).unwrap_or_default()
+    }
+
+    /// Queues a push of so many series.
     fn add_push(
         pushes: &WaitingPushes,
         series: usize,
     ) -> Result<Vec<oneshot::Receiver<PartReply>>, StorageError> {
-        let mut data = AppendData::default();
-        for number in 0..series {
-            let handle = SeriesHandle::new(LabelSet::from_pairs([("__name__", format!("m{number}"))]));
-            data.samples.push(HandleSample::float(handle, TimestampMs(1), 0.0));
-        }
-        let parts = divide(&ShardMap::even(vec![vec![NodeId(1)]; 2]), data).unwrap_or_default();
-        pushes.add(parts, Instant::now() + WriterConfig::default().deadline)
+        pushes.add(make_parts(0..series), Instant::now() + WriterConfig::default().deadline)
     }
 
     /// Returns the shard and the number of parts of each batch that some pushes become.
     async fn batches_of(pushes: &WaitingPushes, sizes: &[usize]) -> Vec<(u32, usize)> {
         let _replies: Vec<_> = sizes.iter().map(|series| add_push(pushes, *series).unwrap()).collect();
-        let batches = pushes.group_into_batches(pushes.take_due().await);
+        let batches = group_into_batches(pushes.take_due().await);
         batches.iter().map(|batch| (batch[0].part.shard.0, batch.len())).collect()
     }
 
@@ -302,12 +321,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refusal_stops_the_joining_for_its_shard_for_a_while() {
+    async fn only_a_refused_sender_goes_alone_until_it_is_stored_whole() {
         let pushes = WaitingPushes::default();
-        pushes.paused_until.lock().insert(ShardId(2), Instant::now() + REFUSAL_PAUSE);
-        assert_eq!(batches_of(&pushes, &[32; 2]).await, [(1, 2), (2, 1), (2, 1)]);
-        tokio::time::advance(REFUSAL_PAUSE).await;
-        assert_eq!(batches_of(&pushes, &[32; 2]).await, [(1, 2), (2, 2)]);
+        let deadline = Instant::now() + WriterConfig::default().deadline;
+        let note = |series, over_limit| {
+            for part in make_parts(series) {
+                let outcome = AppendOutcome { over_limit, ..AppendOutcome::default() };
+                pushes.note_result(&(part, Ok(ShardAppend::Appended(outcome))), deadline);
+            }
+        };
+        note(100..132, 1);
+        // The second push has the refused series among others.
+        assert_eq!(batches_of(&pushes, &[32, 200, 32, 32]).await, [(1, 3), (1, 1), (2, 3), (2, 1)]);
+        note(0..200, 0);
+        assert_eq!(batches_of(&pushes, &[32, 200, 32, 32]).await, [(1, 4), (2, 4)]);
     }
 
     #[tokio::test]
