@@ -1,1 +1,0 @@
-function e({cluster:e,scope:t},n){let r=new URLSearchParams({"g0.expr":n.query,"g0.tab":`graph`}),i=!e||t===`all`||e.own&&Object.keys(e.labels).length===0;return i||r.set(`as_cluster`,e.name),!i&&t===void 0&&r.set(`as_rule`,`true`),`/query?${r}`}export{e as t};
