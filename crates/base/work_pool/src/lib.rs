@@ -10,17 +10,20 @@
 mod turns;
 
 use std::num::NonZero;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::Instant;
 
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
+use rayon::prelude::*;
 use rayon::{ThreadPool, ThreadPoolBuilder};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinError, spawn_blocking};
 
-use self::turns::TurnQueue;
 pub use self::turns::take_turns;
+use self::turns::{TIME_SLICE, TurnQueue};
 
 /// Seconds, from a free thread to a pool that is far behind.
 const WAIT_BUCKETS: [f64; 6] = [0.001, 0.01, 0.05, 0.25, 1.0, 5.0];
@@ -103,11 +106,63 @@ impl WorkPool {
         });
         helpers.install(part)
     }
+
+    /// Has the helpers run the parts `0..count` of a job, and blocks until they have ended. Helpers cannot give way within
+    /// a part, so beside other jobs they return after each time slice, and the job takes turns.
+    ///
+    /// # Errors
+    /// That of a part which has failed. No further part begins then.
+    pub fn run_parts<E: Send>(
+        self,
+        count: usize,
+        run: &(dyn Fn(usize) -> Result<(), E> + Sync),
+    ) -> Result<(), E> {
+        let queue = &POOLS[self as usize].queue;
+        let next = AtomicUsize::new(0);
+        let run_time_slice = |began: Instant| loop {
+            let part = next.fetch_add(1, Ordering::Relaxed);
+            if part >= count {
+                return Ok(());
+            }
+            run(part).inspect_err(|_| next.store(count, Ordering::Relaxed))?;
+            if queue.count_jobs() > 1 && began.elapsed() >= TIME_SLICE {
+                return Ok(());
+            }
+        };
+        while next.load(Ordering::Relaxed) < count {
+            self.divide(|| {
+                let began = Instant::now();
+                (0..Self::width().min(count)).into_par_iter().try_for_each(|_| run_time_slice(began))
+            })?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicBool;
+
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_job_of_endless_parts_leaves_the_helpers_to_a_later_one() {
+        let is_overtaken = Arc::new(AtomicBool::new(false));
+        let (begin, mut begun) = tokio::sync::mpsc::unbounded_channel();
+        let seen = Arc::clone(&is_overtaken);
+        let endless = tokio::spawn(WorkPool::Rules.run(move || {
+            WorkPool::Rules.run_parts(usize::MAX / 2, &|part| {
+                if part == 0 {
+                    begin.send(()).unwrap();
+                }
+                if seen.load(Ordering::Relaxed) { Err("overtaken") } else { Ok(()) }
+            })
+        }));
+        begun.recv().await.unwrap();
+        let later = move || WorkPool::Rules.divide(|| is_overtaken.store(true, Ordering::Relaxed));
+        WorkPool::Rules.run(later).await.unwrap();
+        assert_eq!(endless.await.unwrap().unwrap(), Err("overtaken"));
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn rules_run_while_people_have_all_their_turns() {

@@ -6,7 +6,7 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{JoinError, spawn_blocking};
 
 /// Long enough that changing threads costs little, and short enough that a small job hardly notices the large ones before it.
-const TIME_SLICE: Duration = Duration::from_millis(10);
+pub(crate) const TIME_SLICE: Duration = Duration::from_millis(10);
 /// A job that overruns its time slice by this much loses its permit, and goes on outside the pool. A costly pattern
 /// cannot be interrupted, and must not hold up everybody until it ends.
 const OVERRUN_MAX: Duration = Duration::from_secs(1);
@@ -31,6 +31,8 @@ thread_local! {
 pub(crate) struct TurnQueue {
     turns: Arc<Semaphore>,
     waits: Histogram,
+    /// How many jobs run or wait.
+    jobs: AtomicUsize,
 }
 
 /// What a job shares with the task that watches it.
@@ -51,9 +53,29 @@ impl Drop for EndTurn {
     }
 }
 
+/// Counts a job among those of its queue until it is dropped.
+struct CountedJob<'a>(&'a AtomicUsize);
+
+impl<'a> CountedJob<'a> {
+    fn new(jobs: &'a AtomicUsize) -> Self {
+        jobs.fetch_add(1, Ordering::Relaxed);
+        Self(jobs)
+    }
+}
+
+impl Drop for CountedJob<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl TurnQueue {
     pub(crate) fn new(width: usize, waits: Histogram) -> Arc<Self> {
-        Arc::new(Self { turns: Arc::new(Semaphore::new(width)), waits })
+        Arc::new(Self { turns: Arc::new(Semaphore::new(width)), waits, jobs: AtomicUsize::new(0) })
+    }
+
+    pub(crate) fn count_jobs(&self) -> usize {
+        self.jobs.load(Ordering::Relaxed)
     }
 
     pub(crate) async fn wait_for_turn(&self) -> OwnedSemaphorePermit {
@@ -67,12 +89,14 @@ impl TurnQueue {
         let (_caller, caller_left) = oneshot::channel::<()>();
         // A task waits for the permit, because the caller may be a response that its client has stopped reading.
         let watcher = tokio::spawn(async move {
+            let _counted = CountedJob::new(&self.jobs);
             let permit = tokio::select! {
                 biased;
                 _ = caller_left => return Ok(()),
                 permit = self.wait_for_turn() => Mutex::new(Some(permit)),
             };
-            run_watched(job, Arc::new(JobTurn { queue: self, permit, is_over: AtomicBool::new(false) })).await
+            let turn = JobTurn { queue: Arc::clone(&self), permit, is_over: AtomicBool::new(false) };
+            run_watched(job, Arc::new(turn)).await
         });
         watcher.await?
     }

@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use rayon::prelude::*;
 
 use super::meter::Meter;
 use super::workers::EvalWorkers;
@@ -12,9 +11,13 @@ use crate::error::QueryError;
 
 /// How many series a worker takes at a time: enough to pay for the hand-over, few enough to stop soon.
 pub(super) const SERIES_BLOCK: usize = 256;
-/// How many blocks a worker takes of one query before it looks for those of others. Workers finish what they began
-/// first, so without this limit a small query would wait for the end of a big one. This costs half a block per round.
-const BLOCKS_PER_ROUND: usize = 8;
+/// About how many steps the rows of a block have together, at most. Other queries wait for the end of a block.
+const BLOCK_STEPS_MAX: usize = 1 << 16;
+
+/// Returns how many series a worker takes at a time, if each yields a row of this many steps.
+pub(super) fn count_block_rows(steps: usize) -> usize {
+    (BLOCK_STEPS_MAX / steps.max(1)).clamp(1, SERIES_BLOCK)
+}
 
 /// Runs work over `0..len` in blocks, in parallel; returns the results in order. Stops at the first error.
 pub(super) fn in_blocks<T: Send>(
@@ -47,8 +50,5 @@ fn for_each_block(
     if count <= 1 || meter.workers != EvalWorkers::Pool {
         return (0..count).try_for_each(run);
     }
-    let round = storage::WorkPool::width() * BLOCKS_PER_ROUND;
-    (0..count).step_by(round).try_for_each(|first| {
-        meter.divide(|| (first..count.min(first + round)).into_par_iter().try_for_each(run))
-    })
+    meter.work_pool().run_parts(count, &run)
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use storage::MemoryReservation;
+use storage::{MemoryReservation, WorkPool};
 
 use super::note::{EvalNote, EvalNotes};
 use super::workers::EvalWorkers;
@@ -73,9 +73,13 @@ impl<'a> Meter<'a> {
         self.budget.check()
     }
 
+    pub(super) fn work_pool(&self) -> WorkPool {
+        self.budget.work_pool()
+    }
+
     /// Runs work whose parallel iterators use the helpers of the query's pool, if it is large enough for them.
     pub(super) fn divide<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
-        if self.workers == EvalWorkers::Pool { self.budget.work_pool().divide(work) } else { work() }
+        if self.workers == EvalWorkers::Pool { self.work_pool().divide(work) } else { work() }
     }
 
     /// Reserves bytes, before they are allocated.

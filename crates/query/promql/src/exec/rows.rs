@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use model::{FloatHistogram, TimestampMs};
 use storage::Samples;
 
-use super::blocks::{SERIES_BLOCK, in_blocks};
+use super::blocks::{count_block_rows, in_blocks};
 use super::meter::{BlockMemory, Meter};
 use super::vector::{SeriesMeta, VectorRow, VectorRows};
 use crate::error::QueryError;
@@ -21,7 +21,7 @@ pub(super) fn vector_of_rows(
     meta: impl Fn(usize) -> SeriesMeta,
     fill: impl Fn(usize, &mut Samples) -> Result<VectorRow, QueryError> + Sync,
 ) -> Result<VectorRows, QueryError> {
-    let FilledRows { indexes, rows } = FilledRows::fill(0..count, meter, fill)?;
+    let FilledRows { indexes, rows } = FilledRows::fill(0..count, steps, meter, fill)?;
     Ok(VectorRows { series: indexes.into_iter().map(meta).collect(), steps, rows })
 }
 
@@ -36,11 +36,12 @@ impl FilledRows {
     /// Fills one row for each index, in parallel blocks with one buffer each. Charges the size of each row.
     pub(super) fn fill(
         indexes: Range<usize>,
+        steps: usize,
         meter: &Meter<'_>,
         fill: impl Fn(usize, &mut Samples) -> Result<VectorRow, QueryError> + Sync,
     ) -> Result<Self, QueryError> {
         let cells = AtomicUsize::new(0);
-        let parts = in_blocks(indexes.len(), SERIES_BLOCK, meter, |block| {
+        let parts = in_blocks(indexes.len(), count_block_rows(steps), meter, |block| {
             let mut part =
                 Self { indexes: Vec::with_capacity(block.len()), rows: Vec::with_capacity(block.len()) };
             let mut buffer = Samples::default();

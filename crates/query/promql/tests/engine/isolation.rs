@@ -125,7 +125,7 @@ impl SampleSource for SlowSource {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_small_query_takes_turns_with_a_big_one() {
     const SERIES: usize = 200_000;
     let engine = Engine::new(EngineConfig::default());

@@ -135,7 +135,7 @@ impl Aggregation<'_> {
         for start in (0..series.len()).step_by(wave) {
             let end = series.len().min(start + wave);
             let FilledRows { indexes, rows } =
-                FilledRows::fill(start..end, meter, |index, buffer| operand.row(index, buffer))?;
+                FilledRows::fill(start..end, steps, meter, |index, buffer| operand.row(index, buffer))?;
             let samples = rows.iter().map(|row| row.floats.steps().len() + row.histogram_samples()).sum();
             meter.hold(samples)?;
             rows_of.iter_mut().for_each(RowIndexes::clear);
