@@ -34,19 +34,19 @@ impl ClusterView {
         &self,
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
-        let PartResponses { parts, warnings } = self.texts(ListCall::Names, request).await?;
+        let PartResponses { parts, mut warnings } = self.texts(ListCall::Names, request).await?;
         let mut values = merge_values(parts);
         for name in self.external.former().iter().map(|(name, _)| name).collect::<BTreeSet<_>>() {
             // Series may have a label that the cluster no longer has with former values alone.
             if let Ok(at) = values.binary_search(name)
                 && self.external.get(name).is_none()
-                && self
-                    .list_values(name, &LabelRequest { limit: Some(1), ..request.clone() })
-                    .await?
-                    .values
-                    .is_empty()
             {
-                values.remove(at);
+                let displayed =
+                    self.read_values(name, &LabelRequest { limit: Some(1), ..request.clone() }).await?;
+                if displayed.parts.iter().all(Vec::is_empty) {
+                    values.remove(at);
+                    add_warnings(&mut warnings, displayed.warnings);
+                }
             }
         }
         if !self.external.is_empty() && !values.is_empty() {
@@ -60,7 +60,17 @@ impl ClusterView {
         name: &str,
         request: &LabelRequest,
     ) -> Result<LabelResponse<String>, StorageError> {
-        let PartResponses { mut parts, warnings } = self.texts(ListCall::Values(name), request).await?;
+        let PartResponses { parts, warnings } = self.read_values(name, request).await?;
+        Ok(self.labelled(merge_values(parts), request.limit, warnings))
+    }
+
+    /// Returns the values of a label as queries see them, unmerged.
+    async fn read_values(
+        &self,
+        name: &str,
+        request: &LabelRequest,
+    ) -> Result<PartResponses<Vec<String>>, StorageError> {
+        let PartResponses { mut parts, mut warnings } = self.texts(ListCall::Values(name), request).await?;
         let is_stored = parts.iter().any(|part| !part.is_empty());
         if self.external.former().iter().any(|(former, _)| former == name) {
             for part in &mut parts {
@@ -71,16 +81,19 @@ impl ClusterView {
         if let Some(value) = self.external.get(name) {
             // The external value belongs to each series that has none of its own. Usually no series has one, and then the index
             // tells whether there is any series, without a look at them.
-            let is_shown = if request.selectors.is_empty() && !is_stored {
+            let found = if request.selectors.is_empty() && !is_stored {
                 self.has_series(request.range).await?
             } else {
                 self.any_without(name, request).await?
             };
-            if is_shown {
+            if found.parts.contains(&true) {
                 parts.push(vec![value.to_owned()]);
+            } else {
+                // A shard may have gone since the first read.
+                add_warnings(&mut warnings, found.warnings);
             }
         }
-        Ok(self.labelled(merge_values(parts), request.limit, warnings))
+        Ok(PartResponses { parts, warnings })
     }
 
     pub(super) async fn list_series(
@@ -173,13 +186,19 @@ impl ClusterView {
         Ok(PartResponses { parts, warnings })
     }
 
-    /// Returns whether there is any series in a range, as exactly as the values of a stored label tell it.
-    async fn has_series(&self, range: TimeRange) -> Result<bool, StorageError> {
-        Ok(!self.stored_values(METRIC_NAME, range, 1).await?.is_empty())
+    /// Returns for each peer whether it has any series in a range, as exactly as the values of a stored label tell it.
+    async fn has_series(&self, range: TimeRange) -> Result<PartResponses<bool>, StorageError> {
+        let request = LabelRequest { selectors: Vec::new(), range, limit: Some(1) };
+        let PartResponses { parts, warnings } = self.texts(ListCall::Values(METRIC_NAME), &request).await?;
+        Ok(PartResponses { parts: parts.iter().map(|names| !names.is_empty()).collect(), warnings })
     }
 
-    /// Returns whether any series that a request selects lacks a label of its own by this name.
-    async fn any_without(&self, name: &str, request: &LabelRequest) -> Result<bool, StorageError> {
+    /// Returns for each peer whether any series that a request selects lacks a label of its own by this name.
+    async fn any_without(
+        &self,
+        name: &str,
+        request: &LabelRequest,
+    ) -> Result<PartResponses<bool>, StorageError> {
         let mut selectors: Vec<Vec<Matcher>> = Vec::new();
         for matchers in &request.selectors {
             let (about_name, others): (Vec<_>, Vec<_>) =
@@ -191,7 +210,7 @@ impl ClusterView {
         if request.selectors.is_empty() {
             selectors.push(Vec::new());
         } else if selectors.is_empty() {
-            return Ok(false);
+            return Ok(PartResponses { parts: Vec::new(), warnings: Vec::new() });
         }
         let named = Matcher::new(MatchOp::NotEqual, METRIC_NAME, "").expect("no pattern to compile");
         for matchers in &mut selectors {
@@ -204,7 +223,8 @@ impl ClusterView {
         for selector in &mut wire_request.selectors {
             selector.matchers.push(absent.clone());
         }
-        Ok(self.list(self.series_call(), wire_request).await?.parts.iter().any(|list| !list.is_empty()))
+        let PartResponses { parts, warnings } = self.list(self.series_call(), wire_request).await?;
+        Ok(PartResponses { parts: parts.iter().map(|list| !list.is_empty()).collect(), warnings })
     }
 
     /// Builds the response to a label request, with its warnings.
@@ -234,6 +254,15 @@ impl ClusterView {
 
     fn matches_external(&self, matcher: &Matcher) -> bool {
         matcher.matches(self.external.get(&matcher.name).unwrap_or_default())
+    }
+}
+
+/// Adds the warnings of a further read, which may lack the same parts.
+fn add_warnings(warnings: &mut Vec<String>, further: Vec<String>) {
+    for warning in further {
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
     }
 }
 
