@@ -99,10 +99,11 @@ class Additions(unittest.TestCase):
             self.assertEqual([arg for arg in args if arg.startswith(f"--{flag}=")], [f"--{flag}={value}"])
 
     def test_the_data_source_shares_answers_unless_that_is_turned_off(self) -> None:
-        for values, expected in [({}, "partial_response=true&max_age=10s"), ({"maxAge": ""}, "partial_response=true")]:
+        for values, expected in [({}, "&max_age=10s"), ({"maxAge": ""}, "")]:
             release = Release(BUCKET, {"metaMonitoring": {"dataSource": {"enabled": True, **values}}})
             [source] = release.file("norn-data-source.yaml", "norn-data-source")["datasources"]
-            self.assertEqual(source["jsonData"]["customQueryParameters"], expected)
+            self.assertEqual(source["jsonData"]["customQueryParameters"], f"partial_response=true&timeout=55s{expected}")
+            self.assertGreater(source["jsonData"]["timeout"], 55)
 
     def test_whatever_leads_to_a_querier_follows_its_path(self) -> None:
         monitoring = {"dataSource": {"enabled": True}}

@@ -50,8 +50,10 @@ kube-prometheus-stack:
         url: http://norn:9090
         # Keep it equal to norn.scrapeInterval: Grafana derives the ranges of rates from it.
         defaultDatasourceScrapeInterval: 30s
+        # Grafana's timeout in seconds. Keep Norn's below it, so that panels show the other clusters when one is too slow.
+        timeout: 60
         # With max_age, viewers share the answers to instant queries for that long. Leave it out to turn that off.
-        customQueryParameters: partial_response=true&max_age=10s
+        customQueryParameters: partial_response=true&timeout=55s&max_age=10s
         extraJsonData: {prometheusType: Prometheus, prometheusVersion: 3.5.0}
         alertmanager: {url: "http://norn:9090"}
 

@@ -93,7 +93,8 @@ data:
           httpMethod: POST
           prometheusType: Prometheus
           prometheusVersion: 3.5.0
-          customQueryParameters: partial_response=true{{ with .maxAge }}&max_age={{ . }}{{ end }}
+          timeout: 60
+          customQueryParameters: partial_response=true&timeout=55s{{ with .maxAge }}&max_age={{ . }}{{ end }}
 {{- end }}
 {{- end }}
 {{- with .Values.metaMonitoring.dashboards }}
