@@ -12,7 +12,7 @@ use model::{
     BlockId, BlockMeta, ErrorKind, IntervalAggregate, LabelSet, Matcher, SummaryRequest, TimeRange,
     TimeRanges,
 };
-use proto::error::{kind_of_status, status};
+use proto::error::{kind_of_status, mark_memory_busy, status};
 use selection::{ChosenBlock, CoveredElsewhere, DeleteSet, choose};
 use storage::{MemoryError, QueryMemory, ResolutionRange, StorageError};
 use tonic::Status;
@@ -53,9 +53,16 @@ impl From<SelectError> for Status {
     fn from(error: SelectError) -> Self {
         match error {
             SelectError::Status(status) => status,
-            SelectError::Memory(error) => status(error.kind(), error.to_string()),
+            SelectError::Memory(error) => refuse_read(&error.into()),
         }
     }
+}
+
+/// Returns the response to a select or an evaluation that failed. It says whether waiting for memory may help.
+pub(crate) fn refuse_read(error: &StorageError) -> Status {
+    let refusal = status(error.kind, error.to_string());
+    let is_busy = MemoryError::find_in(error).is_some_and(MemoryError::is_due_to_others);
+    if is_busy { mark_memory_busy(refusal) } else { refusal }
 }
 
 impl From<SelectError> for StorageError {

@@ -42,7 +42,7 @@ use crate::deletes::{CompiledDeletes, RequestedBlock};
 use crate::evaluate::BlocksOfRequest;
 use crate::frames::{SelectFrames, size_bytes};
 use crate::metrics::{GatewayMetrics, MethodLabel};
-use crate::select::SelectQuery;
+use crate::select::{SelectQuery, refuse_read};
 
 /// How long a request waits until the gateway's catalogue reaches the version of the request.
 const CATALOGUE_WAIT: Duration = Duration::from_secs(5);
@@ -198,7 +198,7 @@ impl StoreService {
         let permit = self.acquire_permit(reader).await;
         let engine = self.engine.for_reader(reader);
         let frames = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
-        let frames = frames.map_err(|error| status(error.kind(), error.to_string()))?;
+        let frames = frames.map_err(|error| refuse_read(&error.into_storage_error()))?;
         let frames =
             frames.into_iter().flatten().map(|frame| EvaluateFrame { frame, ..EvaluateFrame::default() });
         let mut frames: Vec<EvaluateFrame> = frames.collect();

@@ -92,6 +92,8 @@ const KIND_KEY: &str = "norn-error-kind";
 const LEADER_KEY: &str = "norn-leader";
 /// Metadata key that marks a read which was refused for lack of memory.
 const MEMORY_KEY: &str = "norn-memory-short";
+/// Metadata key that marks a read which lacked memory only because of other work.
+const MEMORY_BUSY_KEY: &str = "norn-memory-busy";
 /// Metadata key that marks a read which was refused as large.
 const LARGE_KEY: &str = "norn-large-read";
 
@@ -123,6 +125,17 @@ pub fn memory_short(message: impl Into<String>) -> Status {
 /// Returns whether a status is a [`memory_short`] response.
 pub fn is_memory_short(status: &Status) -> bool {
     status.metadata().contains_key(MEMORY_KEY)
+}
+
+/// Marks the refusal of a read that would have had enough memory alone. Releases before 0.9.0 neither set nor read the mark.
+pub fn mark_memory_busy(mut status: Status) -> Status {
+    status.metadata_mut().insert(MEMORY_BUSY_KEY, MetadataValue::from_static("1"));
+    status
+}
+
+/// Returns whether a status has the mark of [`mark_memory_busy`].
+pub fn is_memory_busy(status: &Status) -> bool {
+    status.metadata().contains_key(MEMORY_BUSY_KEY)
 }
 
 /// Creates the response to a read that matches more than its `small_series_max`.

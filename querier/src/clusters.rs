@@ -50,8 +50,8 @@ use crate::{ClusterConfigError, QuerierError};
 pub struct GlobalQueries {
     /// Whether this querier has a cluster of its own.
     pub querier_mode: QuerierMode,
-    /// How long a query that allows partial results waits for a cluster.
-    pub timeout: Duration,
+    /// How long a query that allows partial results waits for a cluster. With `None`, it waits while the cluster sends heartbeats.
+    pub timeout: Option<Duration>,
 }
 
 /// Whether a querier has a cluster of its own.
@@ -67,8 +67,8 @@ pub enum QuerierMode {
 /// The limits of a query over many clusters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FanOutLimits {
-    /// How long a query that allows partial results waits for a cluster.
-    pub(crate) timeout: Duration,
+    /// As [`GlobalQueries::timeout`].
+    pub(crate) timeout: Option<Duration>,
     /// The maximum number of series of a selector, in all sources together.
     pub(crate) series_max: usize,
 }
@@ -219,10 +219,10 @@ impl ClusterSet {
 pub async fn probe_clusters(config: &GlobalConfig) -> Result<Vec<OtherCluster>, QuerierError> {
     let context = ServiceContext::new("probe");
     let _ends_workers = context.shutdown().drop_guard();
-    let no_queries = FanOutLimits { timeout: Duration::ZERO, series_max: 0 };
+    let no_queries = FanOutLimits { timeout: None, series_max: 0 };
     let metrics = EntryMetrics::default();
     let thanos =
-        ThanosStores::new(&context, config, no_queries.timeout, &metrics).map_err(QuerierError::Clusters)?;
+        ThanosStores::new(&context, config, Duration::ZERO, &metrics).map_err(QuerierError::Clusters)?;
     let clusters = ClusterSet::new(
         None,
         Arc::default(),

@@ -34,7 +34,7 @@ use cluster::ClusterLevel;
 use futures::future::try_join_all;
 use model::{ErrorKind, ErrorReason, ShardId};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
-use proto::error::{is_memory_short, is_unreachable, kind_of_status};
+use proto::error::{is_memory_busy, is_memory_short, is_unreachable, kind_of_status};
 use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{Scope, Served};
@@ -72,7 +72,7 @@ impl From<Status> for CallError {
             return Self::Local(StorageError::with_source(
                 ErrorKind::Unavailable,
                 status.message(),
-                MemoryError::Remote,
+                MemoryError::Remote { fits_alone: is_memory_busy(&status) },
             ));
         }
         Self::Status(status)

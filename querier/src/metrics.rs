@@ -53,6 +53,8 @@ service::metrics! {
         shared: Counter = "norn_query_shared_answers",
         /// Requests that a leader found large, so that their query moved to the lane of large ones
         pub(crate) large_reads: Counter = "norn_querier_large_reads",
+        /// Attempts of queries that lacked memory because of other queries
+        shortages: Counter = "norn_querier_memory_shortages",
         /// Responses from shard heads, by the role of the replica
         reads: Family<ReadLabels, Counter> = "norn_querier_head_reads",
         leader_reads: Counter => reads.get_or_create_owned(&ReadLabels { by: "leader" }),
@@ -195,6 +197,7 @@ impl QueryObserver for QuerierMetrics {
         self.running.dec();
         self.blocked.inc_by(u64::from(report.is_blocked));
         self.shared.inc_by(u64::from(report.is_shared));
+        self.shortages.inc_by(report.shortages);
         self.samples.inc_by(report.samples_read);
         self.cache_hits.inc_by(u64::from(report.reused_steps > 0));
         self.queued_seconds.observe(report.queued.as_secs_f64());

@@ -39,6 +39,7 @@ use crate::serve::rule_metrics::RuleMetricsService;
 use crate::serve::rules::InstantService;
 use crate::serve::thanos::ThanosServices;
 use crate::sources::thanos_stores::ThanosStores;
+use crate::sources::timeouts::FIXED_TIMEOUT;
 use crate::status::alarms::FiringAlarms;
 use crate::status::entry_check;
 use crate::status::overview::ClusterOverview;
@@ -87,7 +88,8 @@ impl QuerierRole {
         let timeout = config.global.timeout;
         let entries = EntryMetrics::default();
         context.metrics().register(|registry| entries.register(registry));
-        let thanos = ThanosStores::new(context, &config.norn.global, timeout, &entries);
+        let thanos =
+            ThanosStores::new(context, &config.norn.global, timeout.unwrap_or(FIXED_TIMEOUT), &entries);
         let thanos = thanos.map_err(QuerierError::Clusters)?;
         let limits = FanOutLimits { timeout, series_max: config.series_max };
         let clusters =

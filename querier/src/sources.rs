@@ -2,7 +2,7 @@
 //! of `remote_read` (`remote_read`).
 //!
 //! For another cluster, `watch` follows its entry in the configuration, `known` keeps what it announces, `routes` chooses
-//! the entry that reads it, and `remote` sends it requests. `same_labels` chooses among clusters that hold the same data.
+//! the entry that reads it, and `remote` sends it requests, within `timeouts`. `same_labels` chooses among clusters that hold the same data.
 //! `thanos_stores` does all that for Thanos. Both resolve their addresses in `names`, and call through `connections`, which retries
 //! and hedges.
 //!
@@ -25,12 +25,12 @@ pub(crate) mod routes;
 pub(crate) mod same_labels;
 mod thanos;
 pub(crate) mod thanos_stores;
+pub(crate) mod timeouts;
 mod usage;
 pub(crate) mod watch;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::{Completeness, QueryAdmission};
 use async_trait::async_trait;
@@ -48,6 +48,7 @@ pub(crate) use self::known::{HeldCluster, KnownCluster};
 pub(crate) use self::own::OwnSource;
 pub(crate) use self::remote::RemoteQuerier;
 pub(crate) use self::remote_read::RemoteReadSource;
+use self::timeouts::ClusterTimeout;
 use self::usage::ClusterUsage;
 
 /// What the warning about a missing source, shard or block says, in every release.
@@ -130,7 +131,7 @@ pub(crate) struct SourceOptions {
     /// The queriers that the request has passed, including this one.
     pub(crate) path: Vec<String>,
     /// How long a request that allows partial results waits for a cluster.
-    pub(crate) timeout: Duration,
+    pub(crate) timeout: ClusterTimeout,
 }
 
 /// A selector and the times that are read of it. Without matchers it stands for all series.

@@ -3,6 +3,7 @@
 mod change_requests;
 mod deletes;
 mod fan_out;
+mod hub;
 mod replicas;
 mod reused_results;
 mod splits;

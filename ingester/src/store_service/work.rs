@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::{StreamExt, TryStreamExt};
 use head::{Head, HeadError};
 use model::{ErrorKind, TimestampMs};
-use proto::error::{large_read, memory_short, status};
+use proto::error::{large_read, mark_memory_busy, memory_short, status};
 use service::WorkLength;
 use storage::{MemoryError, ReaderClass, StorageError, WorkPool};
 use tonic::Status;
@@ -92,7 +92,9 @@ pub(crate) fn refuse_read(reader: ReaderClass, error: &StorageError) -> Status {
     // The replicas hold the same heads, so a read that is too much for one would next fill the memory of the others. But an alert may
     // depend on a rule, so its querier asks them all the same.
     if is_memory_short && reader == ReaderClass::Dashboard {
-        return memory_short(format!("an ingester refused the read: {error}"));
+        let refusal = memory_short(format!("an ingester refused the read: {error}"));
+        let is_busy = MemoryError::find_in(error).is_some_and(MemoryError::is_due_to_others);
+        return if is_busy { mark_memory_busy(refusal) } else { refusal };
     }
     status(error.kind, error.to_string())
 }

@@ -11,6 +11,7 @@ use storage::Queryable;
 use super::{ClusterSet, own};
 use crate::fan_out::{FanOut, FanOutOptions, UnservedClusters};
 use crate::local::view::ClusterView;
+use crate::sources::timeouts::ClusterTimeout;
 use crate::sources::{
     HeldCluster, KnownCluster, OriginRole, OwnSource, RemoteQuerier, RemoteReadSource, SeriesOrigin, Source,
     SourceOptions,
@@ -118,13 +119,14 @@ fn held<'a>(
 impl ClusterSet {
     /// Returns the options of a query that begins at this querier.
     pub(crate) fn options(&self, completeness: Completeness, admission: QueryAdmission) -> SourceOptions {
+        let timeout = ClusterTimeout::new(self.limits.timeout, &admission);
         SourceOptions {
             admission,
             completeness,
             series_max: self.limits.series_max,
             versions: HashMap::new(),
             path: vec![self.identity().0],
-            timeout: self.limits.timeout,
+            timeout,
         }
     }
 

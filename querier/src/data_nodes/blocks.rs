@@ -14,10 +14,11 @@ use cluster::{ClusterMember, ControlState};
 use futures::future::join_all;
 use model::{ErrorKind, NodeId};
 use proto::connect::{Channel, noticing};
+use proto::error::is_memory_busy;
 use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{BlockScope, Scope};
-use storage::StorageError;
+use storage::{MemoryError, ReaderClass, StorageError};
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -51,6 +52,8 @@ struct BlockProgress {
     /// The gateways that have failed in this round.
     failed_gateways: BTreeSet<NodeId>,
     last_failure: String,
+    /// The lack of memory that the last failure was, if waiting may help.
+    last_shortage: Option<MemoryError>,
     /// The first damage that the latest attempt has found.
     damage: Option<StorageError>,
     /// How many attempts have found damage.
@@ -63,6 +66,7 @@ impl BlockProgress {
             unread_blocks: blocks.to_vec(),
             failed_gateways: BTreeSet::new(),
             last_failure: "no gateway is live".to_owned(),
+            last_shortage: None,
             damage: None,
             damage_reports: 0,
         }
@@ -99,6 +103,7 @@ impl BlockProgress {
         self.failed_gateways.insert(gateway);
         self.unread_blocks.extend(blocks);
         self.last_failure.clone_from(&error.message);
+        self.last_shortage = MemoryError::find_in(&error).cloned();
         if error.kind == ErrorKind::Corrupt && self.damage.is_none() {
             self.damage = Some(error);
             self.damage_reports += 1;
@@ -159,13 +164,17 @@ impl DataNodes {
         if progress.is_complete() {
             return Ok(parts);
         }
-        let BlockProgress { unread_blocks, last_failure, .. } = progress;
+        let BlockProgress { unread_blocks, last_failure, last_shortage, .. } = progress;
         let text = format!(
             "{} of {} blocks cannot be read (last: {last_failure})",
             unread_blocks.len(),
             blocks.len()
         );
-        Err(StorageError::new(ErrorKind::Unavailable, text))
+        // The query of a person then waits for memory, and does not go on without the blocks.
+        match last_shortage.filter(|_| options.admission.reader() == ReaderClass::Dashboard) {
+            Some(shortage) => Err(StorageError::with_source(ErrorKind::Unavailable, text, shortage)),
+            None => Err(StorageError::new(ErrorKind::Unavailable, text)),
+        }
     }
 
     /// Reads blocks at a gateway, and at the next one too if it is slow. A failure is always that of the first.
@@ -252,6 +261,15 @@ impl DataNodes {
     /// Decides whether another gateway is worth trying. A gateway that is unavailable is also ranked last for later queries.
     fn handle_gateway_error(&self, gateway: &ClusterMember, status: Status) -> GatewayFailure {
         let text = format!("gateway {} at {}: {}", gateway.name, gateway.grpc_address, status.message());
+        // The gateway is well, but another may have more room.
+        if is_memory_busy(&status) {
+            let shortage = MemoryError::Remote { fits_alone: true };
+            return GatewayFailure::Retryable(StorageError::with_source(
+                ErrorKind::Unavailable,
+                text,
+                shortage,
+            ));
+        }
         if is_retryable(&status) {
             self.owners.mark_failed(gateway.node);
             self.session.paths().suspect(&gateway.grpc_address);

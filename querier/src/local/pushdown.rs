@@ -22,8 +22,8 @@ use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{EvaluateRequest, FormerLabel, Scope};
 use storage::{
-    Boundary, FragmentEvaluator, FragmentResult, MemoryReservation, QueryMemory, ResolutionRange,
-    SeriesPartition, StorageError,
+    Boundary, FragmentEvaluator, FragmentResult, MemoryError, MemoryReservation, QueryMemory,
+    ResolutionRange, SeriesPartition, StorageError,
 };
 use tonic::Status;
 
@@ -333,6 +333,10 @@ async fn evaluate_at_gateway(
         let response = view.data_nodes.read_at_gateway(view.options(), &state, *node, &blocks, &call).await;
         match response {
             Ok(result) => return Ok(result),
+            // Without its cause: a lack of memory would end the query, which may still fit here.
+            Err(GatewayFailure::Retryable(error)) if MemoryError::caused(&error) => {
+                last_error = StorageError::new(error.kind, error.message);
+            }
             Err(GatewayFailure::Retryable(error)) => last_error = error,
             Err(GatewayFailure::Final(error)) => return Err(view.handle_error(error).await),
         }

@@ -13,8 +13,8 @@ use api::{
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
 use futures::{FutureExt as _, Stream};
-use model::{ErrorKind, ErrorReason, IntervalAggregate, TimeRange};
-use promql::QueryControl;
+use model::{ErrorKind, IntervalAggregate, TimeRange};
+use promql::{Engine, QueryError};
 use proto::clusters::clusters_server::Clusters as ClustersApi;
 use proto::clusters::scope::Completeness as WireCompleteness;
 use proto::clusters::{
@@ -35,6 +35,7 @@ use service::WorkLength;
 use storage::{
     DataMark, LabelRequest, Queryable, ResolutionRange, SelectRequest, StorageError, WantedSamples, WorkPool,
 };
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -62,9 +63,6 @@ const FRAME_BYTES: usize = 1 << 20;
 const INLINE_PACK_BYTES_MAX: usize = 32 << 10;
 /// Maximum number of frames of one result that are compressed at a time.
 const PACKS_IN_FLIGHT_MAX: usize = 4;
-
-/// The share of its caller's timeout for which a querier waits for other clusters. The rest is for answering without them.
-const TIMEOUT_SHARE: f64 = 0.8;
 
 /// The reader that usage names for all calls here.
 const READER: &str = "querier of another cluster";
@@ -98,6 +96,11 @@ fn completeness(scope: &Scope) -> Completeness {
         WireCompleteness::Strict => Completeness::Strict,
         WireCompleteness::Partial => Completeness::Partial,
     }
+}
+
+/// Returns how long the caller waits, if it has said so.
+fn timeout(scope: &Scope) -> Option<Duration> {
+    (scope.timeout_ms > 0).then(|| Duration::from_millis(scope.timeout_ms))
 }
 
 async fn label_request(wire: &store::LabelsRequest) -> Result<LabelRequest, Status> {
@@ -139,10 +142,6 @@ impl ClustersService {
             ));
         }
         options.path.extend_from_slice(&scope.path);
-        if scope.timeout_ms > 0 {
-            options.timeout =
-                options.timeout.min(Duration::from_millis(scope.timeout_ms).mul_f64(TIMEOUT_SHARE));
-        }
         let wanted = usize::try_from(scope.series_max).ok().filter(|wanted| *wanted > 0);
         let series_max = options.series_max.min(wanted.unwrap_or(usize::MAX));
         let options = SourceOptions { series_max, versions: scope.versions.clone(), ..options };
@@ -180,67 +179,72 @@ impl ClustersService {
         let scope = scope.ok_or_else(|| missing("its clusters"))?;
         self.reach_version(&scope).await?;
         let attempt = |admission| self.attempt(&scope, admission, &run);
-        self.queries.read_for_others(completeness(&scope), attempt).await.map_err(|error| refused(&error))
-    }
-
-    /// Runs a read as [`Self::read`] does, and lists it as a query if the caller has named one.
-    async fn read_for_query<T, F: Future<Output = Result<T, StorageError>>>(
-        &self,
-        scope: Option<Scope>,
-        run: impl Fn(Arc<FanOut>, QueryControl) -> F,
-    ) -> Result<T, Status> {
-        let mut scope = scope.ok_or_else(|| missing("its clusters"))?;
-        let Some(query) = scope.query.take().map(query_from_wire) else {
-            return self.read(Some(scope), |view| run(view, self.queries.engine().control(None))).await;
-        };
-        self.reach_version(&scope).await?;
-        let run = &run;
-        let attempt = |admission, control| self.attempt(&scope, admission, move |view| run(view, control));
         self.queries
-            .run_for_others(completeness(&scope), query, attempt)
+            .read_for_others(completeness(&scope), timeout(&scope), attempt)
             .await
             .map_err(|error| refused(&error))
     }
 
-    async fn selected_parts(self, request: WireSelectRequest) -> Result<ResponseStream<SelectPart>, Status> {
+    /// Runs a read as [`Self::read`] does, and admits it as a query if the caller has named one. `run` gets the engine for the
+    /// query's class.
+    async fn read_for_query<T, F: Future<Output = Result<T, StorageError>>>(
+        &self,
+        scope: Option<Scope>,
+        large_notice: Arc<Notify>,
+        run: impl Fn(Arc<FanOut>, Engine) -> F,
+    ) -> Result<T, Status> {
+        let mut scope = scope.ok_or_else(|| missing("its clusters"))?;
+        let Some(query) = scope.query.take().map(query_from_wire) else {
+            return self.read(Some(scope), |view| run(view, self.queries.engine().clone())).await;
+        };
+        self.reach_version(&scope).await?;
+        let run = &run;
+        let attempt = |admission: QueryAdmission, control| {
+            let engine = self.queries.engine().for_reader(admission.reader()).counting_in(control);
+            self.attempt(&scope, admission, move |view| run(view, engine))
+        };
+        self.queries
+            .run_for_others(completeness(&scope), timeout(&scope), query, large_notice, attempt)
+            .await
+            .map_err(|error| refused(&error))
+    }
+
+    async fn selected_parts(
+        self,
+        request: WireSelectRequest,
+        large_notice: Arc<Notify>,
+    ) -> Result<ResponseStream<SelectPart>, Status> {
         let WireSelectRequest { scope, select } = request;
         let request = select_request(&select.ok_or_else(|| missing("what to select"))?).await?;
         self.queries.note_usage(&Caller::UNRESTRICTED, READER, [&request.matchers]);
-        let memory = self.queries.engine().query_memory();
-        let run = |view: Arc<FanOut>, _| {
+        let run = |view: Arc<FanOut>, engine: Engine| {
             let request = &request;
-            let memory = &memory;
-            async move { view.select_parts(request, memory).await }
+            async move { view.select_parts(request, &engine.query_memory()).await }
         };
-        let set = self.read_for_query(scope, run).await?;
+        let set = self.read_for_query(scope, large_notice, run).await?;
         Ok(stream::iter(parts(set)).map(Ok).boxed())
     }
 
-    async fn evaluated_parts(self, request: EvaluateRequest) -> Result<ResponseStream<EvaluatePart>, Status> {
+    async fn evaluated_parts(
+        self,
+        request: EvaluateRequest,
+        large_notice: Arc<Notify>,
+    ) -> Result<ResponseStream<EvaluatePart>, Status> {
         let EvaluateRequest { scope, fragment } = request;
         let observer = self.queries.usage_observer(&Caller::UNRESTRICTED, READER);
-        let engine = &self
-            .queries
-            .engine()
-            .clone()
-            .observed(observer)
-            .with_external_names(self.clusters.external_names());
-        let run = |view: Arc<FanOut>, control| {
-            let engine = engine.clone().counting_in(control);
+        let run = |view: Arc<FanOut>, engine: Engine| {
+            let engine =
+                engine.observed(observer.clone()).with_external_names(self.clusters.external_names());
             let fragment = &fragment;
-            async move {
-                let frames = engine.evaluate_fragment(view, fragment).await;
-                frames
-                    .map_err(|error| StorageError::from_reason(error.kind(), ErrorReason::from_cause(error)))
-            }
+            async move { engine.evaluate_fragment(view, fragment).await.map_err(QueryError::into_storage_error) }
         };
-        let frames = self.read_for_query(scope, run).await?.unwrap_or_default();
+        let frames = self.read_for_query(scope, large_notice, run).await?.unwrap_or_default();
         let part = async |frame: Bytes| {
             let size = WorkLength::short_if(frame.len() <= INLINE_PACK_BYTES_MAX);
             let packed = size.run_in(WorkPool::People, move || pack_bytes(&frame)).await;
             let packed = packed
                 .map_err(|error| status(ErrorKind::Internal, format!("compression failed: {error}")))?;
-            Ok(EvaluatePart { frame: Some(packed) })
+            Ok(EvaluatePart { frame: Some(packed), is_large: false })
         };
         Ok(stream::iter(frames).map(part).buffered(PACKS_IN_FLIGHT_MAX).boxed())
     }
@@ -297,6 +301,7 @@ fn parts(set: PartSet) -> impl Iterator<Item = SelectPart> {
     let PartSet { series, warnings, memory, coarse } = set;
     let first = SelectPart {
         frame: None,
+        is_large: false,
         warnings,
         resolution_ms: coarse.map_or(0, |coarse| coarse.resolution_ms),
         coarse_until_ms: coarse.map_or(0, |coarse| coarse.until_ms.0),
@@ -365,8 +370,14 @@ impl ClustersApi for ClustersService {
     ) -> Result<Response<Self::SelectStream>, Status> {
         let request = request.into_inner();
         let is_wanted = request.scope.as_ref().is_some_and(|scope| scope.wants_heartbeats);
-        let parts = self.clone().selected_parts(request).boxed();
-        Ok(Response::new(if is_wanted { with_heartbeats(parts).await? } else { parts.await? }))
+        let large_notice = Arc::new(Notify::new());
+        let parts = self.clone().selected_parts(request, Arc::clone(&large_notice)).boxed();
+        let heartbeat = |is_large| SelectPart { is_large, ..SelectPart::default() };
+        Ok(Response::new(if is_wanted {
+            with_heartbeats(parts, large_notice, heartbeat).await?
+        } else {
+            parts.await?
+        }))
     }
 
     async fn evaluate(
@@ -375,8 +386,14 @@ impl ClustersApi for ClustersService {
     ) -> Result<Response<Self::EvaluateStream>, Status> {
         let request = request.into_inner();
         let is_wanted = request.scope.as_ref().is_some_and(|scope| scope.wants_heartbeats);
-        let parts = self.clone().evaluated_parts(request).boxed();
-        Ok(Response::new(if is_wanted { with_heartbeats(parts).await? } else { parts.await? }))
+        let large_notice = Arc::new(Notify::new());
+        let parts = self.clone().evaluated_parts(request, Arc::clone(&large_notice)).boxed();
+        let heartbeat = |is_large| EvaluatePart { frame: None, is_large };
+        Ok(Response::new(if is_wanted {
+            with_heartbeats(parts, large_notice, heartbeat).await?
+        } else {
+            parts.await?
+        }))
     }
 
     async fn changes(&self, request: Request<ChangesRequest>) -> Result<Response<ChangesResponse>, Status> {

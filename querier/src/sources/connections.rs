@@ -28,8 +28,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tracing::debug;
 
-pub(crate) use self::silence::SilenceLimit;
-use self::silence::{LastHeard, hedge_silences};
+use self::silence::hedge_silences;
+pub(crate) use self::silence::{LastHeard, SilenceLimit};
 use crate::data_nodes::CallError;
 use crate::data_nodes::hedge::{CallPace, HedgePolicy, call_with_hedge};
 use crate::metrics::EntryCounters;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use api::Completeness;
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::{ErrorReason, LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange};
-use promql::Engine;
+use model::{LabelSet, MetricMetadata, SeriesCardinality, SeriesExemplars, TimeRange};
+use promql::{Engine, QueryError};
 use storage::{
     ClusterRead, DataChanges, DataMark, FragmentEvaluator, FragmentResult, LabelRequest, QueryMemory,
     Queryable as _, SelectRequest, SeriesPartition, ShardRead, StorageError,
@@ -149,8 +149,7 @@ impl FragmentEvaluator for OwnSource {
     ) -> Result<Option<FragmentResult>, StorageError> {
         let engine = self.engine.for_reader(self.view.admission.reader());
         let frames = engine.evaluate_fragment(Arc::new(self.view.clone()), &fragment).await;
-        let frames = frames
-            .map_err(|error| StorageError::from_reason(error.kind(), ErrorReason::from_cause(error)))?;
+        let frames = frames.map_err(QueryError::into_storage_error)?;
         Ok(frames.map(|frames| FragmentResult { frames, memory: None, origin: String::new() }))
     }
 }

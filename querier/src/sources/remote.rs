@@ -33,7 +33,7 @@ use tonic::{Response, Status, Streaming};
 use self::list::unpack_list;
 use super::SourceOptions;
 use super::asked::query_to_wire;
-use super::connections::{FailedRead, SilenceLimit};
+use super::connections::{FailedRead, LastHeard, SilenceLimit};
 use super::known::KnownCluster;
 use super::usage::ClusterUsage;
 use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus, client};
@@ -270,7 +270,7 @@ impl RemoteQuerier {
             query: None,
             path: self.options.path.clone(),
             timeout_ms: if self.options.completeness == Completeness::Partial {
-                self.options.timeout.as_millis() as u64
+                (self.options.timeout.limit().as_millis() as u64).max(1)
             } else {
                 0
             },
@@ -331,7 +331,8 @@ impl RemoteQuerier {
             return Err(self.unreachable("none of its queriers is known yet"));
         }
         self.options.admission.before_remote_read(source)?;
-        let call = |channel| call(client(channel));
+        let heard = LastHeard::now();
+        let call = |channel| call(client(heard.observing(channel)));
         let read = self.entry.connections.read(&self.status.addresses, hedge, self.entry.lost(), call);
         let response = async {
             tokio::select! {
@@ -342,13 +343,22 @@ impl RemoteQuerier {
         if self.options.completeness != Completeness::Partial {
             return response.await;
         }
-        let timeout = self.options.timeout;
-        tokio::time::timeout(timeout, response).await.unwrap_or_else(|_| {
-            let error = self.error(ErrorKind::Timeout, &format!("no answer within {timeout:?}"));
-            // Give up the entry, so that the query's next request does not wait for it again. The first error is kept.
-            let _ = self.failed.set((error.kind, error.message.clone()));
-            Err(error)
-        })
+        // Lists and requests for changes have no heartbeats, so the entry's keepalives count too.
+        let heard_at = || self.entry.heard_at().map_or(heard.get(), |keepalive| keepalive.max(heard.get()));
+        let reason = tokio::select! {
+            biased;
+            response = response => return response,
+            reason = self.options.timeout.expire(heard_at) => reason,
+        };
+        let error = self.error(ErrorKind::Timeout, &reason);
+        // Give up the entry, so that the query's next request does not wait for it again. The first error is kept.
+        let _ = self.failed.set((error.kind, error.message.clone()));
+        Err(error)
+    }
+
+    /// Moves the query to the lane of large ones, after the entry has said that it is one.
+    fn note_large(&self) -> Result<(), CallError> {
+        self.options.admission.before_large_read().map_err(CallError::Local)
     }
 
     /// Asks what has changed; `None` if the entry is missing. It waits as long as a read would.
@@ -406,6 +416,9 @@ impl RemoteQuerier {
         // Without heartbeats, the first part arrives only after the whole select has finished.
         let mut next = parts.message().await?;
         while let Some(part) = next {
+            if part.is_large {
+                self.note_large()?;
+            }
             set.warnings.extend(part.warnings.iter().map(|warning| self.named(warning)));
             if part.resolution_ms > 0 {
                 set.coarse =

@@ -35,7 +35,7 @@ use crate::ClusterConfigError;
 use crate::metrics::EntryMetrics;
 
 /// How long a querier may be silent: it sends a keepalive every two seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(8);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// After this silence (two missed keepalives) a querier seems unreachable, and calls to it also go to another querier.
 const LOST_AFTER: Duration = Duration::from_millis(4_500);
 /// How often names are resolved and addresses are surveyed while a querier is watched: its cluster may have new queriers.
@@ -257,13 +257,19 @@ impl FollowedEntry {
         }
     }
 
+    /// Returns when the entry's last keepalive arrived, if any has. A querier that stops no longer listens, and assumes that one just has.
+    pub(super) fn heard_at(&self) -> Option<Instant> {
+        if self.status.has_changed().is_err() { Some(Instant::now()) } else { self.status.borrow().heard_at }
+    }
+
     /// Returns the reason once the entry is unreachable.
     pub(crate) async fn away(&self) -> Arc<str> {
         let mut statuses = self.status();
         let away = statuses.wait_for(|status| matches!(status.health, EntryHealth::Away { .. })).await;
         match away.map(|status| status.health.clone()) {
             Ok(EntryHealth::Away { reason }) => reason,
-            _ => "it was removed from the configuration".into(),
+            // This querier stops, and has ended the watch. That says nothing about the entry, so the read goes on.
+            _ => pending().await,
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use model::{ErrorKind, MetricMetadata, MetricType};
 use promql::{Engine, EngineConfig};
-use proto::error::{not_leader, status};
+use proto::error::{mark_memory_busy, memory_short, not_leader, status};
 use proto::query::InstantRequest;
 use proto::query::query_client::QueryClient;
 use proto::scrape::scrape_server::Scrape;
@@ -286,6 +286,44 @@ async fn a_partial_response_that_lacks_a_block_has_what_heads_kept_of_it() {
             );
         }
     }
+}
+
+#[tokio::test]
+async fn a_list_that_loses_an_external_value_in_its_second_read_warns() {
+    for selector in ["", "&match[]=up"] {
+        let (cluster, ingester, _) = two_shards(&[("cluster", "eu")], impatient()).await;
+        // Only the first read of the range from 105 s on succeeds. The querier's own scans read other ranges.
+        *ingester.lists_left.lock() = Some((105_000, 1));
+        ingester.shards.lock().insert(2, PeerPart::default());
+        cluster.control.apply(block(8, 2, 0, 100_000));
+        cluster.settle().await;
+        let path = format!("label/cluster/values?start=105&end=120&partial_response=true{selector}");
+        let (_, body) = cluster.fetch(&path).await;
+        assert_eq!(body["data"], json!([]), "{body}");
+        assert!(body["warnings"].to_string().contains("partial result"), "{body}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_waits_for_the_memory_that_others_hold_in_an_ingester_or_a_gateway() {
+    let (cluster, ingester, gateway) = two_shards(&[], QuerierConfig::default()).await;
+    let path = "query?query=sum(count_over_time(up[90s]))&time=110&partial_response=true";
+    let short = memory_short("memory is short");
+    for (peer, refusal) in
+        [(&ingester, short.clone()), (&gateway, status(ErrorKind::Unavailable, "memory is short"))]
+    {
+        *peer.down.lock() = Some(mark_memory_busy(refusal));
+        let end_others = async {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            *peer.down.lock() = None;
+        };
+        let (data, ()) = tokio::join!(cluster.data(path), end_others);
+        assert_eq!(data["result"][0]["value"], json!([110, "6"]));
+    }
+    *ingester.down.lock() = Some(short);
+    let began = tokio::time::Instant::now();
+    assert_eq!(cluster.fetch(path).await.0, 503);
+    assert_eq!(began.elapsed(), Duration::ZERO, "it would not fit alone");
 }
 
 #[tokio::test]

@@ -110,7 +110,16 @@ impl TestCluster {
 
     /// Fetches a path below `/api/v1/`; returns the status and the body.
     pub(crate) async fn fetch(&self, path: &str) -> (u16, serde_json::Value) {
-        let request = Request::get(format!("/api/v1/{path}")).body(Body::empty()).expect("a sound request");
+        self.fetch_with(path, &[]).await
+    }
+
+    /// Like [`Self::fetch`], with headers.
+    pub(crate) async fn fetch_with(&self, path: &str, headers: &[(&str, &str)]) -> (u16, serde_json::Value) {
+        let mut request = Request::get(format!("/api/v1/{path}"));
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let request = request.body(Body::empty()).expect("a sound request");
         let response = self.routes.clone().oneshot(request).await.expect("routers do not fail");
         let status = response.status().as_u16();
         let body =

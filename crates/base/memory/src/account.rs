@@ -63,6 +63,8 @@ impl MemoryPriority {
 pub struct MemoryShortage {
     used_bytes: u64,
     bytes_max: u64,
+    /// Whether there would be room without the reservations of other work.
+    pub(crate) fits_alone: bool,
 }
 
 /// The state of a [`MemoryAccount`].
@@ -206,7 +208,17 @@ impl MemoryAccount {
             return Ok(());
         }
         self.evict_for(bytes, ceiling_bytes);
-        if self.reserve_below(bytes, ceiling_bytes) { Ok(()) } else { Err(self.refuse(bytes)) }
+        if self.reserve_below(bytes, ceiling_bytes) {
+            return Ok(());
+        }
+        Err(self.refuse(bytes, self.lasting_bytes().saturating_add(held_bytes) <= ceiling_bytes))
+    }
+
+    /// Returns the memory that neither the end of other work nor an eviction would free.
+    fn lasting_bytes(&self) -> u64 {
+        let known = self.caches.lock();
+        let cached_bytes = known.iter().filter_map(Weak::upgrade).map(|cache| cache.size_bytes()).sum();
+        self.other_bytes.load(Ordering::Relaxed).saturating_sub(cached_bytes)
     }
 
     /// Has the caches make room for a reservation below a ceiling.
@@ -273,8 +285,9 @@ impl MemoryAccount {
     }
 
     /// Counts a refusal, and logs the first one of a shortage.
-    fn refuse(&self, requested_bytes: u64) -> MemoryShortage {
-        let shortage = MemoryShortage { used_bytes: self.used_bytes(), bytes_max: self.bytes_max };
+    fn refuse(&self, requested_bytes: u64, fits_alone: bool) -> MemoryShortage {
+        let shortage =
+            MemoryShortage { used_bytes: self.used_bytes(), bytes_max: self.bytes_max, fits_alone };
         self.refusals.fetch_add(1, Ordering::Relaxed);
         if !self.is_short.swap(true, Ordering::Relaxed) {
             tracing::warn!(

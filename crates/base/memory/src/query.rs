@@ -68,13 +68,18 @@ pub enum MemoryError {
     Process {
         /// The limit of all queries together.
         bytes_max: u64,
+        /// Whether there would be room without the other queries.
+        fits_alone: bool,
     },
     /// The process as a whole is near its limit.
     #[error(transparent)]
     Shortage(#[from] MemoryShortage),
     /// Another process refused its part of the query, since it is short of memory.
     #[error("another process is short of memory")]
-    Remote,
+    Remote {
+        /// Whether that process said that it would have room without its other work.
+        fits_alone: bool,
+    },
     /// The queries of one tenant together need too much.
     #[error(
         "the queries of tenant {tenant:?} together need more than the {bytes_max} bytes that its limit query_memory in \
@@ -93,13 +98,27 @@ impl MemoryError {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Query { .. } | Self::Tenant { .. } => ErrorKind::LimitExceeded,
-            Self::Process { .. } | Self::Shortage(_) | Self::Remote => ErrorKind::Unavailable,
+            Self::Process { .. } | Self::Shortage(_) | Self::Remote { .. } => ErrorKind::Unavailable,
         }
+    }
+
+    /// Returns whether the bytes were refused only because other work holds memory, so that waiting may help.
+    pub fn is_due_to_others(&self) -> bool {
+        match self {
+            Self::Query { .. } | Self::Tenant { .. } => false,
+            Self::Process { fits_alone, .. } | Self::Remote { fits_alone } => *fits_alone,
+            Self::Shortage(shortage) => shortage.fits_alone,
+        }
+    }
+
+    /// Returns the memory limit that caused an error, if one did.
+    pub fn find_in(error: &impl std::error::Error) -> Option<&Self> {
+        error.source()?.downcast_ref()
     }
 
     /// Returns whether an error was caused by a memory limit.
     pub fn caused(error: &impl std::error::Error) -> bool {
-        error.source().is_some_and(|source| source.is::<Self>())
+        Self::find_in(error).is_some()
     }
 }
 
@@ -234,9 +253,10 @@ impl QueryMemory {
         let used = take(&counts.used, bytes, counts.bytes_max);
         let used = used.ok_or(MemoryError::Query { bytes_max: counts.bytes_max })?;
         let kept_for_small = if used <= SMALL_QUERY_BYTES { 0 } else { pool.bytes_max / SMALL_QUERY_SHARE };
-        if take(&pool.used, bytes, counts.pool_bytes_max - kept_for_small).is_none() {
+        let room_bytes = counts.pool_bytes_max - kept_for_small;
+        if take(&pool.used, bytes, room_bytes).is_none() {
             counts.used.fetch_sub(bytes, Ordering::Relaxed);
-            return Err(MemoryError::Process { bytes_max: pool.bytes_max });
+            return Err(MemoryError::Process { bytes_max: pool.bytes_max, fits_alone: used <= room_bytes });
         }
         if let Some(TenantMemory { tenant, bytes_max, used }) = &counts.tenant
             && take(used, bytes, *bytes_max).is_none()
@@ -440,7 +460,8 @@ mod tests {
         let pool = MemoryPool::new(max);
         let big = pool.query(u64::MAX);
         let error = big.reserve(max - 1).unwrap_err();
-        assert_eq!((error.kind(), error), (ErrorKind::Unavailable, MemoryError::Process { bytes_max: max }));
+        assert_eq!(error.kind(), ErrorKind::Unavailable);
+        assert_eq!(error, MemoryError::Process { bytes_max: max, fits_alone: false });
         assert_eq!((big.used(), pool.used()), (0, 0), "a refusal takes nothing");
         let held = big.reserve(max - max / SMALL_QUERY_SHARE).unwrap();
         assert!(big.reserve(1).is_err());
@@ -449,5 +470,18 @@ mod tests {
         assert!(small.reserve(1).is_err(), "it is not small any more");
         drop(held);
         small.reserve(1).unwrap();
+    }
+
+    #[test]
+    fn a_refusal_says_whether_the_query_would_fit_alone() {
+        // Heads take 25,000 bytes, and large queries may fill the process to 75,000.
+        let account = MemoryAccount::new(100_000, || 25_000);
+        for pool in [MemoryPool::new(50_000), MemoryPool::within(u64::MAX, &account)] {
+            let _other = pool.query(u64::MAX).reserve(20_000).unwrap();
+            let query = pool.query(60_000);
+            let _held = query.reserve(20_000).unwrap();
+            let is_due_to_others = |bytes| query.reserve(bytes).unwrap_err().is_due_to_others();
+            assert_eq!([30_000, 30_001, 40_001].map(is_due_to_others), [true, false, false]);
+        }
     }
 }

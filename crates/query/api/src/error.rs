@@ -162,15 +162,19 @@ impl ApiError {
 
     /// Returns the tenant's limit on permits or memory that caused the error.
     pub(crate) fn tenant_limit(&self) -> Option<TenantLimit> {
-        let memory = match self {
-            Self::TenantLimit { limit, .. } => return Some(*limit),
-            Self::Query(QueryError::Memory(error)) => error,
-            Self::Query(QueryError::Storage(error)) | Self::Storage(error) => {
-                error.source.as_ref()?.downcast_ref()?
-            }
-            _ => return None,
-        };
-        matches!(memory, MemoryError::Tenant { .. }).then_some(TenantLimit::QueryMemory)
+        if let Self::TenantLimit { limit, .. } = self {
+            return Some(*limit);
+        }
+        matches!(self.find_memory_error()?, MemoryError::Tenant { .. }).then_some(TenantLimit::QueryMemory)
+    }
+
+    /// Returns the memory limit that caused the error, if one did.
+    pub(crate) fn find_memory_error(&self) -> Option<&MemoryError> {
+        match self {
+            Self::Query(error) => error.find_memory_error(),
+            Self::Storage(error) => MemoryError::find_in(error),
+            _ => None,
+        }
     }
 
     /// Returns whether a fresh view may give a response.

@@ -4,7 +4,8 @@
 //! one and usually takes its answer (`sharing`). Otherwise it waits for a permit in the local lane of its `gate`, where each tenant has
 //! a queue (`fair_semaphore`), and is evaluated over a new view of the data. When it turns out to need another source, or to be large,
 //! it exchanges its permit for one in the lane of such queries. If that lane is full, its `context` discards the attempt, and the query
-//! waits there and begins again. A query is *large* if one request to a leader matches more than 2,000 series. While a
+//! waits there and begins again. A query is *large* if one request to a leader, here or in another cluster, matches more than 2,000
+//! series. A query that lacks memory because of others also begins again as a large one, and fewer of those run (`shortage`). While a
 //! query runs, its long work gets time slices on the threads of a `work_pool`, and a read of blocks waits for a permit
 //! of its gateway. So a query waits in four places: for an equal query, a lane, a thread and a gateway, and one timeout
 //! covers them all. However the query ends, its permit is released and its entry removed. If its caller leaves, the
@@ -20,16 +21,19 @@ mod gate;
 mod noting;
 mod scoped;
 mod sharing;
+mod shortage;
 mod tracking;
 
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use access::Caller;
 use model::TimestampMs;
 use parking_lot::Mutex;
 use promql::{Engine, QueryControl, QueryOptions, QueryResult};
 use storage::{QueryMemory, Queryable, ReaderClass};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field, info_span};
 use usage::UsageLog;
@@ -71,7 +75,7 @@ pub struct Queries {
     /// Apart from `gate`, so that a dashboard's slow queries do not block the editor's completion.
     label_gate: Arc<QueryGate>,
     rule_gate: Arc<QueryGate>,
-    /// For Grafana's alerts. Any client can claim to be one, so they get none of the permits of rules.
+    /// For Grafana's alerts, and the rules of other clusters. Any client can claim to be one, so they get none of the permits of rules.
     alert_gate: Arc<QueryGate>,
     shared: SharedQueries,
     blocks: Arc<BlockList>,
@@ -224,8 +228,7 @@ impl Queries {
         options: QueryOptions,
         call: Option<&SharedCall>,
     ) -> Result<(QueryResult, QueryReport), ApiError> {
-        let engine_timeout = self.engine().timeout();
-        let timeout = options.timeout.unwrap_or(engine_timeout).min(engine_timeout);
+        let timeout = self.limit_timeout(options.timeout);
         let control =
             self.engine().for_reader(gate.reader).for_tenant(scope.caller.memory()).control(Some(timeout));
         let mut tracked = self.track(&scope.caller, &scope.origin, request, control);
@@ -290,7 +293,9 @@ impl Queries {
                 .for_reader(context.admission().reader())
                 .with_external_names(views.external_names());
             let outcome = evaluate(&engine, request, Arc::clone(&view), &options).instrument(span).await;
-            if !context.must_retry(&outcome) {
+            let must_retry = context.must_retry(&outcome);
+            tracked.report.shortages = context.shortages;
+            if !must_retry {
                 break (outcome?, view);
             }
         };
@@ -345,7 +350,7 @@ impl Queries {
         scope: ReadScope,
         read: impl Fn(Arc<dyn Queryable>) -> F,
     ) -> Result<T, ApiError> {
-        let mut context = self.read_context(scope);
+        let mut context = self.read_context(scope, self.engine().timeout());
         let outcome = loop {
             if let Err(refusal) = context.admit().await {
                 break Err(refusal);
@@ -372,16 +377,18 @@ impl Queries {
     }
 
     /// Runs a read for the querier of another cluster. `read` takes a view of its own for each attempt. That view is not scoped,
-    /// so that querier needs the right to read all tenants.
+    /// so that querier needs the right to read all tenants. `timeout` is how long it waits, if it has said so.
     ///
     /// # Errors
     /// Fails like [`Queries::read_own`].
     pub async fn read_for_others<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         completeness: Completeness,
+        timeout: Option<Duration>,
         read: impl Fn(QueryAdmission) -> F,
     ) -> Result<T, ApiError> {
-        let mut context = self.read_context(ReadScope::new(&Caller::UNRESTRICTED, completeness));
+        let scope = ReadScope::new(&Caller::UNRESTRICTED, completeness);
+        let mut context = self.read_context(scope, self.limit_timeout(timeout));
         loop {
             context.admit().await?;
             let outcome = read(context.admission()).await;
@@ -391,22 +398,26 @@ impl Queries {
         }
     }
 
-    /// Runs a part of another cluster's query as [`Queries::read_for_others`] does, and lists it like a query of this cluster.
-    /// `read` counts its samples in the handle that it gets.
+    /// Runs a part of another cluster's query as [`Queries::read_for_others`] does, and admits and lists it like a query of this
+    /// cluster. `read` counts its samples in the handle that it gets. `large_notice` is notified when the query turns out large.
     ///
     /// # Errors
     /// Fails like [`Queries::read_own`].
     pub async fn run_for_others<T, F: Future<Output = Result<T, ApiError>>>(
         &self,
         completeness: Completeness,
+        timeout: Option<Duration>,
         query: AskedQuery,
+        large_notice: Arc<Notify>,
         read: impl Fn(QueryAdmission, QueryControl) -> F,
     ) -> Result<T, ApiError> {
         let scope = ReadScope::new(&Caller::UNRESTRICTED, completeness);
         let request = QueryRequest { text: &query.text, steps: query.steps };
         let mut tracked = self.track(&scope.caller, &query.origin, request, self.engine().control(None));
+        let gate = if query.may_queue { &self.gate } else { &self.alert_gate };
         let mut context =
-            QueryContext::new(&self.label_gate, scope, Some(query), tracked.began, self.engine().timeout());
+            QueryContext::new(gate, scope, Some(query), tracked.began, self.limit_timeout(timeout));
+        context.notify_when_large(large_notice);
         let outcome = loop {
             if let Err(refusal) = self.wait_for_permit(&mut tracked, &context).await {
                 break Err(refusal);
@@ -415,7 +426,9 @@ impl Queries {
                 outcome = read(context.admission(), tracked.control.clone()) => outcome,
                 error = tracked.control.stopped() => break Err(error.into()),
             };
-            if !context.must_retry(&outcome) {
+            let must_retry = context.must_retry(&outcome);
+            tracked.report.shortages = context.shortages;
+            if !must_retry {
                 break outcome;
             }
         };
@@ -426,8 +439,13 @@ impl Queries {
         outcome
     }
 
-    fn read_context(&self, scope: ReadScope) -> QueryContext {
-        QueryContext::new(&self.label_gate, scope, None, Instant::now(), self.engine().timeout())
+    fn read_context(&self, scope: ReadScope, timeout: Duration) -> QueryContext {
+        QueryContext::new(&self.label_gate, scope, None, Instant::now(), timeout)
+    }
+
+    /// Returns the timeout that a caller asks for, within that of this process.
+    fn limit_timeout(&self, asked: Option<Duration>) -> Duration {
+        asked.unwrap_or(Duration::MAX).min(self.engine().timeout())
     }
 }
 

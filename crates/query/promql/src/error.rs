@@ -105,6 +105,23 @@ impl QueryError {
         }
     }
 
+    /// Returns the memory limit that caused the error, if one did.
+    pub fn find_memory_error(&self) -> Option<&MemoryError> {
+        match self {
+            Self::Memory(error) => Some(error),
+            Self::Storage(error) => MemoryError::find_in(error),
+            _ => None,
+        }
+    }
+
+    /// Converts the error of a fragment for the query that it is a part of. A lack of memory stays recognizable.
+    pub fn into_storage_error(self) -> StorageError {
+        match self.find_memory_error() {
+            Some(cause) => StorageError::with_source(self.kind(), self.to_string(), cause.clone()),
+            None => StorageError::from_reason(self.kind(), ErrorReason::from_cause(self)),
+        }
+    }
+
     pub(crate) fn same_labelset() -> Self {
         Self::Execution("vector cannot contain metrics with the same labelset".to_owned())
     }

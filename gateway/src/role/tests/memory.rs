@@ -23,6 +23,7 @@ async fn selects_share_the_memory_of_the_process() {
     let error = small.select(select_all(&[&built.meta])).await.expect_err("no room for both");
     assert_eq!(error.code(), Code::Unavailable, "{error:?}");
     assert!(error.message().contains("--query.max-total-memory-bytes"), "{}", error.message());
+    assert!(proto::error::is_memory_busy(&error), "{error:?}");
     assert_eq!(pool.used(), other.bytes());
     drop(other);
     assert!(small.select(select_all(&[&built.meta])).await.expect("alone").0 == response);

@@ -1,11 +1,14 @@
 //! Heartbeats of a read that takes long. A proxy answers pings itself, so only the read's own stream can show that its server lives.
+//!
+//! A heartbeat also tells the caller at once when its query has turned out large, so that it frees the permit of a small one.
 
 use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
-use tokio::time::timeout;
+use tokio::sync::Notify;
 use tonic::Status;
 use tracing::Instrument as _;
 
@@ -14,26 +17,52 @@ use super::ResponseStream;
 /// Half of the silence after which a caller hedges.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the parts of a response, after an empty part for each interval in which they were not ready.
-pub(super) async fn with_heartbeats<T: Default + Send + 'static>(
-    mut parts: BoxFuture<'static, Result<ResponseStream<T>, Status>>,
-) -> Result<ResponseStream<T>, Status> {
-    if let Ok(parts) = timeout(HEARTBEAT_INTERVAL, &mut parts).await {
-        return parts;
-    }
-    let later = stream::unfold(Some(parts.in_current_span()), async |parts| {
-        let mut parts = parts?;
-        Some(match timeout(HEARTBEAT_INTERVAL, &mut parts).await {
-            Ok(Ok(parts)) => (parts, None),
-            Ok(Err(status)) => (stream::once(ready(Err(status))).boxed(), None),
-            Err(_) => (heartbeat(), Some(parts)),
-        })
-    });
-    Ok(heartbeat().chain(later.flatten()).boxed())
+type ReadOutcome<T> = Result<ResponseStream<T>, Status>;
+
+/// What is sent next.
+enum ReadProgress<T> {
+    Heartbeat { is_large: bool },
+    Ended(ReadOutcome<T>),
 }
 
-fn heartbeat<T: Default + Send + 'static>() -> ResponseStream<T> {
-    stream::once(ready(Ok(T::default()))).boxed()
+/// Returns the parts of a response, after a heartbeat for each interval in which they were not ready, and one for each notice.
+/// `heartbeat` makes an empty part, which says whether the query is large.
+pub(super) async fn with_heartbeats<T: Send + 'static>(
+    mut parts: BoxFuture<'static, ReadOutcome<T>>,
+    large_notice: Arc<Notify>,
+    heartbeat: fn(bool) -> T,
+) -> ReadOutcome<T> {
+    let first = match wait_for_progress(&mut parts, &large_notice).await {
+        ReadProgress::Ended(outcome) => return outcome,
+        ReadProgress::Heartbeat { is_large } => only(Ok(heartbeat(is_large))),
+    };
+    let later = stream::unfold(Some((parts.in_current_span(), large_notice)), move |read| async move {
+        let (mut parts, large_notice) = read?;
+        Some(match wait_for_progress(&mut parts, &large_notice).await {
+            ReadProgress::Ended(Ok(parts)) => (parts, None),
+            ReadProgress::Ended(Err(status)) => (only(Err(status)), None),
+            ReadProgress::Heartbeat { is_large } => {
+                (only(Ok(heartbeat(is_large))), Some((parts, large_notice)))
+            }
+        })
+    });
+    Ok(first.chain(later.flatten()).boxed())
+}
+
+async fn wait_for_progress<T>(
+    parts: impl Future<Output = ReadOutcome<T>>,
+    large_notice: &Notify,
+) -> ReadProgress<T> {
+    tokio::select! {
+        biased;
+        outcome = parts => ReadProgress::Ended(outcome),
+        () = large_notice.notified() => ReadProgress::Heartbeat { is_large: true },
+        () = tokio::time::sleep(HEARTBEAT_INTERVAL) => ReadProgress::Heartbeat { is_large: false },
+    }
+}
+
+fn only<T: Send + 'static>(part: Result<T, Status>) -> ResponseStream<T> {
+    stream::once(ready(part)).boxed()
 }
 
 #[cfg(test)]
@@ -44,17 +73,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_result_or_error_follows_its_heartbeats() {
-        for (took_ms, outcome, expected) in [
-            (500, Some(7), &[Some(7)][..]),
-            (2500, Some(7), &[Some(0), Some(0), Some(7)]),
-            (1500, None, &[Some(0), None]),
+        for (took_ms, is_large, outcome, expected) in [
+            (500, false, Some(7), &[Some(7)][..]),
+            (2500, false, Some(7), &[Some(0), Some(0), Some(7)]),
+            (1500, false, None, &[Some(0), None]),
+            (500, true, Some(7), &[Some(1), Some(7)]),
+            (3000, true, Some(7), &[Some(0), Some(1), Some(0), Some(7)]),
         ] {
+            let notice = Arc::new(Notify::new());
+            let own_notice = Arc::clone(&notice);
             let parts = async move {
-                tokio::time::sleep(Duration::from_millis(took_ms)).await;
+                tokio::time::sleep(Duration::from_millis(took_ms / 2)).await;
+                if is_large {
+                    own_notice.notify_one();
+                }
+                tokio::time::sleep(Duration::from_millis(took_ms / 2)).await;
                 let part: u8 = outcome.ok_or_else(|| Status::internal("it failed"))?;
-                Ok(stream::once(ready(Ok(part))).boxed())
+                Ok(only(Ok(part)))
             };
-            let sent = with_heartbeats(parts.boxed()).await.expect("it begins");
+            let sent = with_heartbeats(parts.boxed(), notice, u8::from).await.expect("it begins");
             assert_eq!(sent.map(Result::ok).collect::<Vec<_>>().await, expected);
         }
     }

@@ -36,15 +36,19 @@ impl SilenceLimit {
 }
 
 /// When any attempt of a read last received something.
-pub(super) struct LastHeard(Arc<Mutex<Instant>>);
+pub(crate) struct LastHeard(Arc<Mutex<Instant>>);
 
 impl LastHeard {
-    pub(super) fn now() -> Self {
+    pub(crate) fn now() -> Self {
         Self(Arc::new(Mutex::new(Instant::now())))
     }
 
+    pub(crate) fn get(&self) -> Instant {
+        *self.0.lock()
+    }
+
     /// Returns a channel whose responses count.
-    pub(super) fn observing(&self, channel: Channel) -> Channel {
+    pub(crate) fn observing(&self, channel: Channel) -> Channel {
         let heard_at = Arc::clone(&self.0);
         observing(channel, move || *heard_at.lock() = Instant::now())
     }
@@ -54,7 +58,7 @@ impl LastHeard {
         let mut due = Instant::now() + length;
         while due > Instant::now() {
             sleep_until(due).await;
-            due = *self.0.lock() + length;
+            due = self.get() + length;
         }
     }
 }

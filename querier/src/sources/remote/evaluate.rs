@@ -65,10 +65,13 @@ impl RemoteQuerier {
         let mut received = 0;
         // Without heartbeats, the first part arrives only after the whole evaluation has finished.
         let mut next = parts.message().await.map_err(own_error)?;
-        while next.as_ref().is_some_and(|part| part.frame.is_none()) {
+        while let Some(EvaluatePart { frame: None, is_large }) = next {
+            if is_large {
+                self.note_large()?;
+            }
             next = in_time(parts.message()).await.map_err(own_error)?;
         }
-        while let Some(EvaluatePart { frame }) = next {
+        while let Some(EvaluatePart { frame, .. }) = next {
             let packed = frame.unwrap_or_default();
             received += packed.zstd.len() as u64;
             self.usage.received(packed.zstd.len());

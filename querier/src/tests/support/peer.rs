@@ -93,6 +93,10 @@ pub(crate) struct TestPeer {
     pub(crate) mute: AtomicBool,
     /// Selects and evaluations never end while it is set; it receives a message when one began, and when its stream was dropped.
     pub(crate) endless: Mutex<Option<UnboundedSender<&'static str>>>,
+    /// Whether it refuses the reads of small queries as large.
+    pub(crate) finds_large: AtomicBool,
+    /// For lists whose range starts at this time: how many more it answers before it is unavailable for them.
+    pub(crate) lists_left: Mutex<Option<(i64, usize)>>,
     /// The scopes of all calls.
     pub(crate) requested: Mutex<Vec<String>>,
     /// How many calls there were.
@@ -154,6 +158,10 @@ impl TestPeer {
 
     /// Returns what a scope names, with the first ms that the response may hold.
     fn parts(&self, scope: Option<Scope>) -> Result<Vec<(PeerPart, i64)>, Status> {
+        let is_small = scope.as_ref().is_some_and(|scope| scope.small_series_max > 0);
+        if is_small && self.finds_large.load(Ordering::Relaxed) {
+            return Err(proto::error::large_read());
+        }
         let of = scope.and_then(|scope| scope.of).expect("a querier names a scope");
         let shard = |shard: &ShardScope| format!("shard {} from {}", shard.shard, shard.from_ms);
         self.requested.lock().extend(match &of {
@@ -214,6 +222,11 @@ impl TestPeer {
     async fn series_of(&self, request: &LabelsRequest) -> Result<BTreeSet<LabelSet>, Status> {
         let selectors = selectors_from_wire(&request.selectors).await?;
         let range = TimeRange::from_ms(request.start_ms, request.end_ms);
+        if let Some((_, left)) =
+            self.lists_left.lock().as_mut().filter(|(start_ms, _)| *start_ms == request.start_ms)
+        {
+            *left = left.checked_sub(1).ok_or_else(|| Status::unavailable("no majority"))?;
+        }
         let mut found = BTreeSet::new();
         for (part, from_ms) in self.parts(request.scope.clone())? {
             let is_in = |samples: &Samples| {

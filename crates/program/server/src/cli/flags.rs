@@ -273,9 +273,9 @@ pub(crate) struct QueryFlags {
         default_missing_value = "true"
     )]
     pub(crate) partial_response: bool,
-    /// Timeout for a remote cluster in queries with partial_response=true
-    #[arg(long = "query.cluster-timeout", alias = "query.cluster-patience", value_name = "DURATION", value_parser = duration, default_value = "10s")]
-    pub(crate) cluster_timeout: Duration,
+    /// Timeout for a remote cluster in queries with partial_response=true [default: 8s of silence, or just before the query's timeout; 10s for rules and Thanos]
+    #[arg(long = "query.cluster-timeout", alias = "query.cluster-patience", value_name = "DURATION", value_parser = duration)]
+    pub(crate) cluster_timeout: Option<Duration>,
     /// Push parts of queries down to where the samples are stored; a request can opt out with pushdown=false
     #[arg(
         long = "query.pushdown",

@@ -4,18 +4,19 @@
 //! 1. [`QueryContext::admit`] waits for a permit of the query's gate.
 //! 2. The attempt reads from a new view. Only the view learns whether the query needs a gateway or another system, and
 //!    whether the query is large. So the view keeps the [`QueryAdmission`], and asks it before such a read.
-//! 3. [`QueryContext::must_retry`] discards the attempt if that read was refused, or if the view became too old.
+//! 3. [`QueryContext::must_retry`] discards the attempt if that read was refused, if the view became too old, or if the
+//!    query lacked memory only because of others.
 //!
 //! Dropping the context frees the permit, even while a view lives on.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use model::ErrorKind;
 use parking_lot::Mutex;
 use promql::BypassObserver;
-use storage::{ReaderClass, StorageError};
-use tokio::sync::SetOnce;
+use storage::{MemoryError, ReaderClass, StorageError};
+use tokio::sync::{Notify, SetOnce};
 use tokio::time::Instant;
 
 use super::fair_semaphore::QueueOptions;
@@ -27,15 +28,23 @@ const VIEWS_MAX: usize = 3;
 /// A query is large if one request to a leader matches more series than this. A leader reads this many in a few
 /// milliseconds.
 const SMALL_SERIES_MAX: u64 = 2000;
+/// The pause of a query that lacks memory while no other large query runs here. The memory is then held by small queries or by
+/// those of another querier, whose end this gate does not see.
+const SHORTAGE_PAUSE: Duration = Duration::from_secs(1);
+/// How long such a query keeps trying. To an ingester or gateway, the query's own further requests look like other queries.
+const LONE_SHORTAGE_MAX: Duration = Duration::from_secs(15);
 
 /// The caller, deadline and admission of one query.
 pub struct QueryContext {
     scope: ReadScope,
     pub(super) timeout: Duration,
-    deadline: Instant,
     permit: Arc<QueryPermit>,
     /// How many views became too old under the current permit.
     outdated_views: usize,
+    /// How many attempts were discarded for lack of memory.
+    pub(super) shortages: u64,
+    /// When the query first and last lacked memory, if no other large query has run at those times.
+    lone_shortages: Option<(Instant, Instant)>,
 }
 
 /// What a view knows of its query's permit. Cheap to clone.
@@ -45,11 +54,14 @@ pub struct QueryAdmission(Option<Arc<QueryPermit>>);
 struct QueryPermit {
     gate: Arc<QueryGate>,
     options: QueueOptions,
+    deadline: Instant,
     /// `None` for a read that is no PromQL query.
     query: Option<AskedQuery>,
     state: Mutex<PermitState>,
     /// Set once it is known that the result cache will not keep the query's result.
     uncached: SetOnce<()>,
+    /// Notified when the query turns out large, if it is a part of another cluster's query.
+    large_notice: OnceLock<Arc<Notify>>,
 }
 
 #[derive(Default)]
@@ -73,11 +85,18 @@ impl QueryContext {
         let permit = Arc::new(QueryPermit {
             gate: Arc::clone(gate),
             options,
+            deadline: began + timeout,
             query,
             state: Mutex::default(),
             uncached: SetOnce::new(),
+            large_notice: OnceLock::new(),
         });
-        Self { scope, timeout, deadline: began + timeout, permit, outdated_views: 0 }
+        Self { scope, timeout, permit, outdated_views: 0, shortages: 0, lone_shortages: None }
+    }
+
+    /// Has `notice` notified when the query turns out large.
+    pub(super) fn notify_when_large(&self, notice: Arc<Notify>) {
+        self.permit.large_notice.get_or_init(|| notice);
     }
 
     /// Returns the caller, and what it asks to read.
@@ -104,7 +123,7 @@ impl QueryContext {
     }
 
     pub(super) fn time_left(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now())
+        self.permit.deadline.saturating_duration_since(Instant::now())
     }
 
     pub(super) fn is_admitted(&self) -> bool {
@@ -114,9 +133,12 @@ impl QueryContext {
     /// Waits for a permit until the deadline, unless the query holds one. Cancel-safe.
     pub(super) async fn admit(&self) -> Result<(), ApiError> {
         if !self.is_admitted() {
-            let QueryPermit { gate, options, state, .. } = &*self.permit;
+            if let Some((_, last)) = self.lone_shortages {
+                tokio::time::sleep_until(last + SHORTAGE_PAUSE).await;
+            }
+            let QueryPermit { gate, options, deadline, state, .. } = &*self.permit;
             let lane = state.lock().lane.clone();
-            let held = Some(gate.enter(&lane, options, self.deadline, self.timeout).await?);
+            let held = Some(gate.enter(&lane, options, *deadline, self.timeout).await?);
             *state.lock() = PermitState { lane, held };
         }
         Ok(())
@@ -129,17 +151,69 @@ impl QueryContext {
             self.outdated_views = 0;
             return true;
         }
-        if !outcome.as_ref().is_err_and(ApiError::is_conflict) {
+        let Err(error) = outcome else { return false };
+        if error.find_memory_error().is_some_and(MemoryError::is_due_to_others) {
+            return self.queue_for_memory();
+        }
+        if !error.is_conflict() {
             return false;
         }
         self.outdated_views += 1;
         self.outdated_views < VIEWS_MAX
     }
+
+    /// Gives up the permit of a query that lacks memory because of others, so that it queues as a large one. Returns `false` if it
+    /// is refused instead.
+    fn queue_for_memory(&mut self) -> bool {
+        let QueryPermit { gate, query, state, .. } = &*self.permit;
+        // Rules and alerts have memory of their own, and must not wait for people.
+        if !query.as_ref().is_some_and(|query| query.may_queue) {
+            return false;
+        }
+        if self.shortages == 0 {
+            gate.shortage.begin_short_query();
+        }
+        self.shortages += 1;
+        self.outdated_views = 0;
+        let held = {
+            let mut state = state.lock();
+            state.lane.is_large = true;
+            state.held.take()
+        };
+        self.permit.announce_large();
+        if gate.shortage.lower(held.and_then(|held| held.large)) > 0 {
+            self.lone_shortages = None;
+            return true;
+        }
+        let now = Instant::now();
+        let first = self.lone_shortages.map_or(now, |(first, _)| first);
+        self.lone_shortages = Some((first, now));
+        now - first < LONE_SHORTAGE_MAX && self.time_left() > SHORTAGE_PAUSE
+    }
+}
+
+impl QueryPermit {
+    fn announce_large(&self) {
+        if let Some(notice) = self.large_notice.get() {
+            notice.notify_one();
+        }
+    }
 }
 
 impl Drop for QueryContext {
     fn drop(&mut self) {
-        self.permit.state.lock().held = None;
+        let is_large = {
+            let mut state = self.permit.state.lock();
+            state.held = None;
+            state.lane.is_large
+        };
+        let shortage = &self.permit.gate.shortage;
+        if self.shortages > 0 {
+            shortage.end_short_query();
+        }
+        if is_large {
+            shortage.raise();
+        }
     }
 }
 
@@ -150,6 +224,11 @@ impl QueryAdmission {
     /// Returns who waits for the query.
     pub fn reader(&self) -> ReaderClass {
         self.0.as_ref().map_or(ReaderClass::Dashboard, |permit| permit.gate.reader)
+    }
+
+    /// Returns when the query times out; `None` for a read that passes no gate.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.0.as_ref().map(|permit| permit.deadline)
     }
 
     /// Returns the query, unless the read is for something else.
@@ -171,11 +250,14 @@ impl QueryAdmission {
         (self.query()?.may_queue && !is_admitted_as_large).then_some(SMALL_SERIES_MAX)
     }
 
-    /// Moves the query to the lane of large ones. Call it when a leader has refused a request as large.
+    /// Moves the query to the lane of large ones. Call it when a leader or another cluster has found a request large.
     ///
     /// # Errors
     /// As [`Self::before_remote_read`].
     pub fn before_large_read(&self) -> Result<(), StorageError> {
+        if let Some(permit) = &self.0 {
+            permit.announce_large();
+        }
         if self.try_move(|lane| !std::mem::replace(&mut lane.is_large, true)) {
             return Ok(());
         }
@@ -324,5 +406,59 @@ mod tests {
         let outdated: Result<(), ApiError> = Err(StorageError::new(ErrorKind::Conflict, "too old").into());
         assert_eq!([(); 3].map(|()| context.must_retry(&outdated)), [true, true, false]);
         assert!(context.is_admitted());
+    }
+
+    /// Returns a panel that has asked for a permit once, and then for one of a large query.
+    fn large_panel(gate: &Arc<QueryGate>, tenant: &str) -> QueryContext {
+        let context = through_hub(gate, tenant, None);
+        drop(context.admission().before_large_read());
+        context
+    }
+
+    #[tokio::test]
+    async fn large_queries_of_a_hub_leave_their_tenant_the_permits_of_small_ones() {
+        let gate = QueryGate::new(&QueryLimits::default(), ReaderClass::Dashboard);
+        let read_cluster = || {
+            let context = through_hub(&gate, "shop", None);
+            context.admission().before_remote_read(RemoteSource::Cluster("eu")).expect("it is small so far");
+            context
+        };
+        let crowd = [(); 30].map(|()| {
+            let context = read_cluster();
+            drop(context.admission().before_large_read());
+            context
+        });
+        assert_eq!(crowd.iter().filter(|query| query.is_admitted()).count(), 10);
+        assert!(read_cluster().is_admitted());
+    }
+
+    fn lack_memory(context: &mut QueryContext, fits_alone: bool) -> bool {
+        context.must_retry::<()>(&Err(StorageError::from(MemoryError::Remote { fits_alone }).into()))
+    }
+
+    #[tokio::test]
+    async fn a_query_that_lacks_memory_starts_before_younger_ones_when_another_has_ended() {
+        let gate = QueryGate::new(&QueryLimits::default(), ReaderClass::Dashboard);
+        let [mut oldest, mut second, third, fourth] = [(); 4].map(|()| large_panel(&gate, "shop"));
+        assert!(!lack_memory(&mut second, false), "it would not fit alone either");
+        assert!(lack_memory(&mut second, true) && lack_memory(&mut oldest, true));
+        let newest = large_panel(&gate, "shop");
+        assert!(through_hub(&gate, "shop", None).is_admitted(), "small queries go on");
+        let mut waiting = [&newest, &second, &oldest].map(|query| query.admit().boxed());
+        let mut poll = |at: usize| (&mut waiting[at]).now_or_never().is_some();
+        assert_eq!([0, 1, 2].map(&mut poll), [false; 3]);
+        drop(third);
+        assert_eq!([0, 1, 2].map(&mut poll), [false, false, true]);
+        drop(fourth);
+        assert_eq!([0, 1].map(&mut poll), [false, true]);
+        drop(waiting);
+        drop((oldest, second));
+        assert_eq!(gate.shortage.current(), None);
+    }
+
+    #[tokio::test]
+    async fn a_rule_does_not_wait_for_memory() {
+        let gate = QueryGate::new(&QueryLimits::default(), ReaderClass::Rule);
+        assert!(!lack_memory(&mut admitted(&gate), true));
     }
 }

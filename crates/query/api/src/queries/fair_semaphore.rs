@@ -1,5 +1,5 @@
 //! Permits to run, with a queue for each tenant. A free permit goes to the waiting tenant that has the fewest, or else to the one
-//! that was served longest ago. When the queues together are full, the longest loses its newest query.
+//! that was served longest ago. A tenant's oldest query goes first, also if it queues again. When the queues together are full, the longest loses its newest query.
 //!
 //! Invariant: while a permit is free, whoever waits is at its tenant's limit. A queue exists only while it has queries.
 
@@ -18,6 +18,15 @@ pub(super) struct QueueOptions {
     pub(super) name: QueueName,
     pub(super) running_max: usize,
     pub(super) waiting_max: usize,
+    /// Numbers the queries in the order in which they arrived.
+    pub(super) arrival: u64,
+}
+
+impl QueueOptions {
+    /// Returns the same queue without the tenant's limits.
+    pub(super) fn without_limits(&self) -> Self {
+        Self { running_max: usize::MAX, waiting_max: usize::MAX, ..self.clone() }
+    }
 }
 
 /// Why a query gets no permit.
@@ -30,7 +39,6 @@ pub(super) enum NoPermit {
 }
 
 pub(super) struct FairSemaphore {
-    running_max: usize,
     waiting_max: usize,
     state: Mutex<SemaphoreState>,
 }
@@ -38,8 +46,9 @@ pub(super) struct FairSemaphore {
 #[derive(Default)]
 struct SemaphoreState {
     running: usize,
+    running_max: usize,
     waiting: usize,
-    /// Numbers waiters and permits.
+    /// Numbers the permits.
     clock: u64,
     queues: HashMap<QueueName, TenantQueue>,
 }
@@ -49,6 +58,7 @@ struct TenantQueue {
     running: usize,
     running_max: usize,
     last_served: u64,
+    /// Sorted by their arrival.
     waiters: VecDeque<(u64, oneshot::Sender<Permit>)>,
 }
 
@@ -67,7 +77,26 @@ struct Waiter<'a> {
 
 impl FairSemaphore {
     pub(super) fn new(running_max: usize, waiting_max: usize) -> Arc<Self> {
-        Arc::new(Self { running_max, waiting_max, state: Mutex::default() })
+        let state = SemaphoreState { running_max, ..SemaphoreState::default() };
+        Arc::new(Self { waiting_max, state: Mutex::new(state) })
+    }
+
+    pub(super) fn running_max(&self) -> usize {
+        self.state.lock().running_max
+    }
+
+    /// Changes the limit. Permits beyond a lower one stay valid.
+    pub(super) fn set_running_max(self: &Arc<Self>, running_max: usize) {
+        self.state.lock().running_max = running_max;
+        self.hand_out();
+    }
+
+    pub(super) fn count_running(&self) -> usize {
+        self.state.lock().running
+    }
+
+    pub(super) fn has_waiters(&self) -> bool {
+        self.state.lock().waiting > 0
     }
 
     /// Takes a permit if that needs no waiting.
@@ -77,7 +106,7 @@ impl FairSemaphore {
             .queues
             .get(&options.name)
             .is_none_or(|own| own.waiters.is_empty() && own.running < options.running_max);
-        (has_room && state.running < self.running_max).then(|| self.give(&mut state, options.name.clone()))
+        (has_room && state.running < state.running_max).then(|| self.give(&mut state, options.name.clone()))
     }
 
     /// Waits for a permit. Cancel-safe.
@@ -86,13 +115,14 @@ impl FairSemaphore {
             return Ok(permit);
         }
         let (sender, receiver) = oneshot::channel();
-        let _waiter = Waiter { semaphore: self, queue: &options.name, id: self.enqueue(options, sender)? };
+        self.enqueue(options, sender)?;
+        let _waiter = Waiter { semaphore: self, queue: &options.name, id: options.arrival };
         // A permit may have become free meanwhile, or the tenant's limit was raised.
         self.hand_out();
         receiver.await.map_err(|_| NoPermit::AllFull)
     }
 
-    fn enqueue(&self, options: &QueueOptions, sender: oneshot::Sender<Permit>) -> Result<u64, NoPermit> {
+    fn enqueue(&self, options: &QueueOptions, sender: oneshot::Sender<Permit>) -> Result<(), NoPermit> {
         let mut state = self.state.lock();
         let length = state.queues.get(&options.name).map_or(0, |own| own.waiters.len());
         if length >= options.waiting_max {
@@ -107,13 +137,12 @@ impl FairSemaphore {
                 .pop_back();
             state.waiting -= 1;
         }
-        state.clock += 1;
         state.waiting += 1;
-        let id = state.clock;
         let own = state.queues.entry(options.name.clone()).or_default();
         own.running_max = options.running_max;
-        own.waiters.push_back((id, sender));
-        Ok(id)
+        let position = own.waiters.partition_point(|(arrival, _)| *arrival < options.arrival);
+        own.waiters.insert(position, (options.arrival, sender));
+        Ok(())
     }
 
     fn give(self: &Arc<Self>, state: &mut SemaphoreState, queue: QueueName) -> Permit {
@@ -134,7 +163,7 @@ impl FairSemaphore {
 
     fn next_waiter(self: &Arc<Self>) -> Option<(oneshot::Sender<Permit>, Permit)> {
         let mut state = self.state.lock();
-        if state.waiting == 0 || state.running >= self.running_max {
+        if state.waiting == 0 || state.running >= state.running_max {
             return None;
         }
         let ready = state
@@ -183,6 +212,8 @@ impl Drop for Waiter<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
     use futures::FutureExt as _;
     use futures::future::BoxFuture;
 
@@ -196,7 +227,10 @@ mod tests {
         tenant: &str,
         running_max: usize,
     ) -> Result<Result<Permit, NoPermit>, Asking> {
-        let options = QueueOptions { name: Some(tenant.into()), running_max, waiting_max: usize::MAX };
+        static ARRIVALS: AtomicU64 = AtomicU64::new(0);
+        let arrival = ARRIVALS.fetch_add(1, Ordering::Relaxed);
+        let options =
+            QueueOptions { name: Some(tenant.into()), running_max, waiting_max: usize::MAX, arrival };
         let semaphore = Arc::clone(semaphore);
         let mut asking = async move { semaphore.take(&options).await }.boxed();
         (&mut asking).now_or_never().ok_or(asking)

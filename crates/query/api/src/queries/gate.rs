@@ -4,11 +4,12 @@
 //! the queries that need exactly the same sources. If that lane is full, the attempt is discarded and the query queues there. So a
 //! source that hangs fills only lanes of queries that need it. The sources of a query only grow, so it cannot be moved for ever.
 //!
-//! A query that a leader finds large moves in the same way, to the lane of large queries with its sources. So large
-//! queries never hold the permits of small ones.
+//! A query that a leader or another cluster finds large moves in the same way, to the lane of large queries with its sources. So
+//! large queries never hold the permits of small ones. While memory is short, fewer of them run (`shortage`).
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -19,10 +20,12 @@ use storage::ReaderClass;
 use tokio::time::Instant;
 
 use super::fair_semaphore::{FairSemaphore, NoPermit, Permit, QueueOptions};
+use super::shortage::ShortageLimit;
 use crate::sources::QueryLimits;
 use crate::{ApiError, AskedQuery};
 
-/// All remote lanes together run as many queries as this many full ones. Each query may hold data while it waits.
+/// The remote lanes of small queries together run as many as this many full ones, and so do those of large queries. Each query may
+/// hold data while it waits.
 const FULL_LANES_MAX: usize = 4;
 
 /// What a query may wait for, besides the cluster's ingesters.
@@ -62,25 +65,48 @@ pub(super) struct LanePermit {
     /// Keeps the lane alive.
     _lane: Arc<FairSemaphore>,
     _running: Permit,
-    /// The share of the limit of all remote lanes; `None` in the local lane.
+    /// The share of the limit of all remote lanes; `None` in a local lane.
     remote: Option<Permit>,
+    /// The share of the [`ShortageLimit`]; `None` for a small query.
+    pub(super) large: Option<Permit>,
 }
 
 /// The permits for one kind of queries.
 pub(super) struct QueryGate {
     /// A lane exists while a query runs or waits in it.
     lanes: Mutex<HashMap<GateLane, Weak<FairSemaphore>>>,
-    /// Limits all remote lanes together, and each tenant over all of them.
-    remote: Arc<FairSemaphore>,
+    /// Limits the remote lanes of small queries together, and each tenant over all of them.
+    small_remote: Arc<FairSemaphore>,
+    /// The same for large queries.
+    large_remote: Arc<FairSemaphore>,
+    pub(super) shortage: ShortageLimit,
+    /// How many queries have arrived.
+    arrivals: AtomicU64,
     limits: QueryLimits,
     pub(super) reader: ReaderClass,
 }
 
 impl QueryGate {
     pub(super) fn new(limits: &QueryLimits, reader: ReaderClass) -> Arc<Self> {
-        let remote =
-            FairSemaphore::new(limits.concurrency_max.saturating_mul(FULL_LANES_MAX), limits.queued_max);
-        Arc::new(Self { lanes: Mutex::default(), remote, limits: limits.clone(), reader })
+        let remote_max = limits.concurrency_max.saturating_mul(FULL_LANES_MAX);
+        Arc::new(Self {
+            lanes: Mutex::default(),
+            small_remote: FairSemaphore::new(remote_max, limits.queued_max),
+            large_remote: FairSemaphore::new(remote_max, limits.queued_max),
+            shortage: ShortageLimit::new(),
+            arrivals: AtomicU64::new(0),
+            limits: limits.clone(),
+            reader,
+        })
+    }
+
+    /// Returns the limit that a lane shares with other remote lanes; `None` for a local lane.
+    fn remote_limit(&self, lane: &GateLane) -> Option<&Arc<FairSemaphore>> {
+        (!lane.sources.is_empty()).then_some(if lane.is_large {
+            &self.large_remote
+        } else {
+            &self.small_remote
+        })
     }
 
     /// Returns the flag that limits how many queries run in a lane, and its value.
@@ -119,8 +145,12 @@ impl QueryGate {
             // The lane comes first, so that those who queue for a slow source use nothing of the shared limit.
             let semaphore = self.semaphore(lane);
             let running = semaphore.take(options).await?;
-            let remote = if lane.sources.is_empty() { None } else { Some(self.remote.take(options).await?) };
-            Ok(LanePermit { _lane: semaphore, _running: running, remote })
+            let remote = match self.remote_limit(lane) {
+                Some(limit) => Some(limit.take(options).await?),
+                None => None,
+            };
+            let large = if lane.is_large { Some(self.shortage.take(options).await?) } else { None };
+            Ok(LanePermit { _lane: semaphore, _running: running, remote, large })
         };
         match tokio::time::timeout_at(deadline, take).await {
             Ok(taken) => taken.map_err(|cause| self.full(lane, options, cause)),
@@ -137,11 +167,16 @@ impl QueryGate {
     ) -> Option<LanePermit> {
         let semaphore = self.semaphore(lane);
         let running = semaphore.try_take(options)?;
-        let mut remote = held.remote;
-        if remote.is_none() && !lane.sources.is_empty() {
-            remote = Some(self.remote.try_take(options)?);
+        let LanePermit { mut remote, mut large, .. } = held;
+        if lane.is_large && large.is_none() {
+            // That was a share of the small queries' limit.
+            remote = None;
+            large = Some(self.shortage.try_take(options)?);
         }
-        Some(LanePermit { _lane: semaphore, _running: running, remote })
+        if let Some(limit) = self.remote_limit(lane).filter(|_| remote.is_none()) {
+            remote = Some(limit.try_take(options)?);
+        }
+        Some(LanePermit { _lane: semaphore, _running: running, remote, large })
     }
 
     /// Returns the queue in which a caller waits. A hub calls for all tenants, and its query says whose it is.
@@ -153,6 +188,7 @@ impl QueryGate {
             name,
             running_max: limits.running_queries.or_else(|| query?.running_max).unwrap_or(usual),
             waiting_max: limits.queued_queries.unwrap_or(usize::MAX),
+            arrival: self.arrivals.fetch_add(1, Ordering::Relaxed),
         }
     }
 
@@ -175,6 +211,12 @@ impl QueryGate {
 
     fn timed_out(&self, lane: &GateLane, options: &QueueOptions, timeout: Duration) -> ApiError {
         let timeout = format_duration_ms(timeout.as_millis() as u64);
+        if let Some(limit) = self.shortage.current().filter(|_| lane.is_large) {
+            return ApiError::QueueTimeout {
+                timeout,
+                limit: format!("memory was short and only {limit} large"),
+            };
+        }
         let limit = self.describe_limit(lane);
         let Some(tenant) = &options.name else { return ApiError::QueueTimeout { timeout, limit } };
         let message = format!(

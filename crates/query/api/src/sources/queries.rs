@@ -181,6 +181,8 @@ pub struct QueryReport {
     pub samples_read: u64,
     /// How many steps were taken from an earlier result.
     pub reused_steps: usize,
+    /// How many of its attempts lacked memory because of other queries.
+    pub shortages: u64,
     /// How the recent parts of shards were read.
     pub reads: Vec<ShardRead>,
     /// The request's origin, when it came over HTTP.

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tower::ServiceExt;
 
 use crate::QueryLimits;
-use crate::tests::support::{Counts, Memory, NOW_MS, limited_routes, routes, send};
+use crate::tests::support::{Counts, Memory, NOW_MS, SlowReads, limited_routes, routes, send};
 
 async fn ask(routes: &Router, request: Request<Body>) -> (u16, Value) {
     let (status, _, body) = send(routes, request).await;
@@ -86,7 +86,54 @@ async fn alerts_of_grafana_have_places_of_their_own() {
     assert_eq!(from_alert("1").await.0, 503, "these places are limited too");
 }
 
-#[tokio::test]
+/// Returns routes with 10 MB for queries, over data whose selects take three seconds and this many bytes.
+fn limited_to_10_mb(select_bytes: u64) -> (Router, Arc<SlowReads>) {
+    let slow = Arc::new(SlowReads { reserved_bytes: select_bytes / 2, ..SlowReads::default() });
+    let mut memory = Memory::new();
+    memory.slow = Some(Arc::clone(&slow));
+    let config = EngineConfig { memory_bytes_total_max: 10_000_000, ..EngineConfig::default() };
+    (limited_routes(memory, Arc::default(), config, QueryLimits::default()).0, slow)
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_panel_of_a_crowd_is_answered_if_it_fits_alone() {
+    for select_bytes in [1_500_000, 3_000_000, 5_000_000, 9_000_000] {
+        for (is_large, panels, interval_ms) in [
+            (true, 2, 0),
+            (true, 12, 0),
+            (true, 30, 0),
+            (true, 30, 100),
+            (true, 30, 700),
+            (true, 30, 2000),
+            (false, 12, 0),
+            (false, 30, 100),
+        ] {
+            let (routes, slow) = limited_to_10_mb(select_bytes);
+            slow.is_large.store(is_large, Ordering::SeqCst);
+            let open = async |panel: u64| {
+                tokio::time::sleep(std::time::Duration::from_millis(panel * interval_ms)).await;
+                get(&routes, "query?query=up").await
+            };
+            let case =
+                format!("{panels} panels of {select_bytes} bytes, {interval_ms} ms apart, large: {is_large}");
+            for (status, body) in futures::future::join_all((0..panels).map(open)).await {
+                assert_eq!(status, 200, "{case}: {body}");
+            }
+            let attempts = slow.selects.load(Ordering::SeqCst) as u64;
+            // The memory of small queries is found free only by trying again.
+            assert!(!is_large || attempts <= 3 * panels, "{case}: {attempts} attempts");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_that_cannot_fit_alone_is_not_tried_again() {
+    let (routes, slow) = limited_to_10_mb(11_000_000);
+    assert_eq!(get(&routes, "query?query=up").await.0, 503);
+    assert_eq!(slow.selects.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn alerts_of_grafana_get_memory_when_dashboards_have_taken_theirs() {
     let config = EngineConfig { memory_bytes_total_max: 8 << 20, ..EngineConfig::default() };
     let (routes, queries) = limited_routes(Memory::new(), Arc::default(), config, QueryLimits::default());

@@ -77,6 +77,10 @@ pub(crate) struct Memory {
 #[derive(Default)]
 pub(crate) struct SlowReads {
     pub(crate) selects: AtomicUsize,
+    /// How many bytes a select reserves when it begins, and again when it ends.
+    pub(crate) reserved_bytes: u64,
+    /// Whether a leader finds each query large.
+    pub(crate) is_large: std::sync::atomic::AtomicBool,
     /// How many of the first series of each select are deleted.
     pub(crate) deleted: AtomicUsize,
     pub(crate) warnings: RwLock<Vec<String>>,
@@ -134,7 +138,7 @@ fn limited<T: Ord>(values: impl IntoIterator<Item = T>, limit: Option<usize>) ->
 
 #[async_trait]
 impl Queryable for Memory {
-    async fn select(&self, request: &SelectRequest, _: &QueryMemory) -> Result<SeriesSet, StorageError> {
+    async fn select(&self, request: &SelectRequest, memory: &QueryMemory) -> Result<SeriesSet, StorageError> {
         if self.hangs {
             return std::future::pending().await;
         }
@@ -146,7 +150,9 @@ impl Queryable for Memory {
             slow.selects.fetch_add(1, Ordering::SeqCst);
             set.series.drain(..slow.deleted.load(Ordering::SeqCst));
             set.warnings = slow.warnings.read().clone();
+            let mut reserved = memory.reserve(slow.reserved_bytes)?;
             tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+            reserved.grow(slow.reserved_bytes)?;
         }
         Ok(set)
     }
@@ -266,6 +272,10 @@ impl ViewSource for OneView {
         if is_remote
             && let Err(refusal) = context.admission().before_remote_read(crate::RemoteSource::Cluster("eu"))
         {
+            return Arc::new(Memory { error: Some(refusal.kind), ..Memory::default() });
+        }
+        let is_large = self.0.slow.as_ref().is_some_and(|slow| slow.is_large.load(Ordering::SeqCst));
+        if is_large && let Err(refusal) = context.admission().before_large_read() {
             return Arc::new(Memory { error: Some(refusal.kind), ..Memory::default() });
         }
         Arc::clone(&self.0) as Arc<dyn Queryable>

@@ -59,7 +59,9 @@ impl<'a> PlannedQuery<'a> {
             budget.limit(options.cost.and(engine.cost_limits()));
             let timeout_max = engine.timeout();
             let timeout = options.timeout.unwrap_or(timeout_max).min(timeout_max);
-            let run = QueryRun { query: self, budget: Arc::clone(&budget), timeout, began: Instant::now() };
+            // The caller may run the query again, and the samples that a failed run held must not count then.
+            let attempt = Arc::new(budget.for_attempt());
+            let run = QueryRun { query: self, budget: attempt, timeout, began: Instant::now() };
             let stop_guard = StopOnDrop(Some(Arc::clone(&budget)));
             tokio::select! {
                 // A result that is ready at once needs no timer.
