@@ -58,6 +58,8 @@ pub(super) struct Slicer {
     length_ms: i64,
     length_ms_min: i64,
     length_ms_max: i64,
+    /// How short a slice may become after a limit was met, if that is less than `length_ms_min`.
+    retry_ms_min: i64,
     bytes_wanted: u64,
     bytes_max: u64,
     has_met_limit: bool,
@@ -86,6 +88,7 @@ impl Slicer {
             length_ms: day_ms,
             length_ms_min: config.slice_ms_min(),
             length_ms_max: day_ms.saturating_mul(GROWTH_MAX).max(span_ms(range) / SLICES_MIN),
+            retry_ms_min: i64::MAX,
             bytes_wanted: config.slice_bytes.min(bytes_max),
             bytes_max,
             has_met_limit: false,
@@ -104,6 +107,11 @@ impl Slicer {
             length_ms_max,
             ..self
         }
+    }
+
+    /// Gives all slices one length, whatever their size. Those that meet a limit are divided once.
+    fn fixed(self, length_ms: i64) -> Self {
+        Self { retry_ms_min: length_ms / RETRY_PARTS, ..self.within(length_ms, length_ms) }
     }
 
     /// Divides no day, until one has met a limit. Only whole days come as stored summaries, and the size of the samples before a day does
@@ -188,10 +196,14 @@ impl Slicer {
         self.takes_whole_days &= !self.is_at_day() || failed_ms > self.day_ms;
         self.has_met_limit = true;
         self.may_read_ahead = false;
+        if self.retry_ms_min < self.length_ms_min {
+            self.length_ms_min = self.retry_ms_min;
+            self.length_ms_max = self.retry_ms_min;
+        }
         if !is_too_large(&error) || failed_ms <= self.length_ms_min {
             return Err(error);
         }
-        self.length_ms = (failed_ms / RETRY_PARTS).max(self.length_ms_min);
+        self.length_ms = (failed_ms / RETRY_PARTS).clamp(self.length_ms_min, self.length_ms_max);
         Ok(())
     }
 }

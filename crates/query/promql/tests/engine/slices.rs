@@ -212,6 +212,52 @@ async fn what_has_no_summary_is_evaluated_in_slices_of_series() {
 }
 
 #[tokio::test]
+async fn the_graph_of_a_window_as_long_as_itself_is_sliced() {
+    const QUERY: &str = "sum(increase(m_total[14d]))";
+    let data = Arc::new(SteadyCounters { first_ms: END_MS - 20 * DAY_MS });
+    let times = QueryTimes { start_ms: END_MS - 14 * DAY_MS, step_ms: 20 * MINUTE_MS, steps: 14 * 72 + 1 };
+    let whole = Engine::new(EngineConfig { slice_ms: None, ..config(false) });
+    let expected = evaluate(&whole, data.clone(), QUERY, times, false).await;
+    // The summaries for all steps take 580 kB. With the second limit, a quarter of them is too much as well.
+    for memory_bytes_max in [500_000, 200_000] {
+        let engine = Engine::new(EngineConfig { memory_bytes_max, ..config(false) });
+        let found = evaluate(&engine, data.clone(), QUERY, times, false).await;
+        assert!(found.is_ok(), "{memory_bytes_max}: {found:?}");
+        assert_eq!(difference(QUERY, &expected, &found), None);
+    }
+}
+
+#[tokio::test]
+async fn slices_of_series_are_not_divided_further_when_the_results_fill_the_memory() {
+    let selected = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let noted = Arc::clone(&selected);
+    let data = responding(move |request| {
+        let samples = SeriesSamples::new(SteadySource { range: request.range, has_histograms: false });
+        let series: Vec<QuerySeries> = (100..500)
+            .map(|i| LabelSet::from_pairs([("__name__", "m"), ("i", &i.to_string())]))
+            .filter(|labels| {
+                request.matchers.iter().all(|matcher| matcher.matches(labels.get(&matcher.name)))
+            })
+            .map(|labels| QuerySeries { labels, samples: samples.clone() })
+            .collect();
+        noted.lock().push(series.len());
+        ready(if series.len() * samples.sample_count_max() > 100_000 {
+            Err(StorageError::new(model::ErrorKind::LimitExceeded, "too many bytes"))
+        } else {
+            Ok(SeriesSet { series, ..SeriesSet::default() })
+        })
+    });
+    // The results take 2.4 MB.
+    let engine = Engine::new(EngineConfig { memory_bytes_max: 1_000_000, ..config(false) });
+    let times = QueryTimes { start_ms: END_MS - DAY_MS, step_ms: 5 * MINUTE_MS, steps: 289 };
+    let error =
+        evaluate(&engine, data, "sum(changes(m[2d]))", times, false).await.expect_err("it is too large");
+    assert!(error.to_string().contains("--query.max-memory-bytes"), "{error}");
+    let selected = selected.lock();
+    assert!(selected.iter().all(|series| *series >= 10), "{selected:?}");
+}
+
+#[tokio::test]
 async fn a_slice_that_is_too_large_is_read_in_parts() {
     // Slices grow while there are no samples, and even a day has too many.
     let data = Arc::new(SteadyCounters { first_ms: END_MS - 3 * DAY_MS });

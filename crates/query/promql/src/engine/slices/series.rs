@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use model::{LabelSet, TimeRange};
 use parking_lot::Mutex;
-use storage::{MemoryReservation, SelectRequest, SeriesSet, StorageError, WorkPool};
+use storage::{MemoryError, MemoryReservation, SelectRequest, SeriesSet, StorageError, WorkPool};
 
 use super::ranges::SeriesShare;
 use super::reader::SliceReader;
@@ -66,6 +66,8 @@ pub(crate) struct CallResults {
 struct SliceResults {
     /// One for each call.
     folded: Vec<FoldedSeries>,
+    /// How many series were selected.
+    series: usize,
     annotations: QueryAnnotations,
     warnings: Vec<String>,
 }
@@ -211,7 +213,7 @@ impl SeriesSlicer<'_> {
             if parts.is_empty() {
                 match self.evaluate_slice(&share).await {
                     Ok(slice) => slices.push(slice),
-                    Err(error) if is_too_large(&error) => {
+                    Err(error) if is_too_large(&error) && !are_results_to_blame(&error, &slices, &share) => {
                         bytes_max = bytes_max.min(share.bytes() / RETRY_PARTS);
                         (_, parts) = divide(self.budget.work_pool(), share, bytes_max).await?;
                         if parts.is_empty() {
@@ -243,8 +245,9 @@ impl SeriesSlicer<'_> {
         let budget = self.budget.for_attempt();
         // How long windows take does not follow from the size of their samples, so they never run on an async thread.
         on_workers(self.budget.work_pool(), EvalWorkers::Pool, move || {
+            let annotations = QueryAnnotations::default();
             let mut slice =
-                SliceResults { folded: Vec::new(), annotations: QueryAnnotations::default(), warnings };
+                SliceResults { folded: Vec::new(), series: set.series.len(), annotations, warnings };
             for (call, plan) in calls.iter() {
                 let (folded, annotations) = execute_call(&expr, plan, call.node, &set, &config, &budget)?;
                 slice.folded.push(folded);
@@ -270,6 +273,18 @@ impl SeriesList {
         }
         Ok(bytes)
     }
+}
+
+/// Returns whether a share has met a limit on memory because of the results so far. Dividing it would then free little, and the
+/// query would only read again and again before it fails.
+fn are_results_to_blame(error: &QueryError, done: &[SliceResults], share: &SeriesShare) -> bool {
+    let is_local =
+        error.find_memory_error().is_some_and(|error| !matches!(error, MemoryError::Remote { .. }));
+    let folded = || done.iter().flat_map(|slice| &slice.folded);
+    let kept_bytes: u64 = folded().map(|folded| folded.memory.bytes()).sum();
+    let kept_series: usize = done.iter().map(|slice| slice.series).sum();
+    let result_bytes = kept_bytes / kept_series.max(1) as u64 * share.series.len() as u64;
+    is_local && share.bytes().saturating_add(result_bytes) < kept_bytes / RETRY_PARTS
 }
 
 /// Returns a share and its parts.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use model::TimeRange;
 
 use super::reader::SliceReader;
-use super::{Slicer, fold_on_workers, span_ms};
+use super::{Slicer, fold_on_workers, span_ms, windows};
 use crate::ast::{NodeId, NodeKind};
 use crate::engine::reader::PlanReader;
 use crate::engine::totals::PlanTotals;
@@ -23,6 +23,13 @@ use crate::plan::{NodeTask, PieceBorders, QueryPlan, ResultForm, StepGrid};
 const SLICE_STEPS_MIN: i64 = 4;
 /// Within a slice, a row also stores the steps between its samples.
 const SLICE_STEPS_MAX: i64 = 2048;
+/// A summary keeps up to four samples of each series for each step. A slice of long windows has this many steps, if that is
+/// within the next two limits.
+const SUMMARY_STEPS: i64 = 256;
+/// Such a slice is at least one in this many parts of its window. Without stored summaries, each slice reads a whole window.
+const WINDOW_PARTS_MAX: i64 = 4;
+/// It also has at least this many days, since the days at the ends of its windows are read from chunks.
+const SUMMARY_DAYS_MIN: i64 = 3;
 /// How deep slices may be nested. Each level takes some of the stack, and multiplies the retries.
 const DEPTH_MAX: usize = 3;
 /// About what an encoded sample takes in the process that reads it.
@@ -76,14 +83,52 @@ impl PlanReader<'_> {
             return Ok(None);
         }
         // Each slice reads the windows of its first step, so a shorter one would mostly read what the one before it has read.
-        let task = NodeTask { node, first: 0, steps: 1, form: ResultForm::ClusterLocal };
-        let selects = plan.part(self.expr, &[task], config)?.selects;
-        let reach_ms = selects.iter().map(|select| span_ms(select.range)).max().unwrap_or(0);
-        let length_ms_min = reach_ms.max(grid.step_ms.saturating_mul(SLICE_STEPS_MIN));
-        let slicer =
-            Slicer::new(range, config).within(length_ms_min, grid.step_ms.saturating_mul(SLICE_STEPS_MAX));
-        let sliced = SlicedSteps { node, slicer, folding: None, rows_use: RowsUse::Answer };
-        Ok((length_ms_min < span_ms(range)).then_some(sliced))
+        let first_step = self.plan_first_steps(plan, node, 1)?;
+        let reach_ms = first_step.selects.iter().map(|select| span_ms(select.range)).max().unwrap_or(0);
+        let slicer = Slicer::new(range, config);
+        let slicer = match self.find_length_within_windows(plan, node, &first_step, reach_ms)? {
+            Some(length_ms) => slicer.fixed(length_ms),
+            None => slicer.within(
+                reach_ms.max(grid.step_ms.saturating_mul(SLICE_STEPS_MIN)),
+                grid.step_ms.saturating_mul(SLICE_STEPS_MAX),
+            ),
+        };
+        let is_divided = slicer.length_ms_min < span_ms(range);
+        Ok(is_divided.then_some(SlicedSteps { node, slicer, folding: None, rows_use: RowsUse::Answer }))
+    }
+
+    fn plan_first_steps(
+        &self,
+        plan: &QueryPlan,
+        node: NodeId,
+        steps: usize,
+    ) -> Result<QueryPlan, QueryError> {
+        let task = NodeTask { node, first: 0, steps, form: ResultForm::ClusterLocal };
+        plan.part(self.expr, &[task], self.engine.config())
+    }
+
+    /// Returns the length of slices that are shorter than the longest window, `reach_ms`. The memory of summaries grows with the
+    /// steps, so there are such slices if a window has many steps, and all longer windows than a slice have summaries.
+    fn find_length_within_windows(
+        &self,
+        plan: &QueryPlan,
+        node: NodeId,
+        first_step: &QueryPlan,
+        reach_ms: i64,
+    ) -> Result<Option<i64>, QueryError> {
+        let config = self.engine.config();
+        let grid = plan[node].grid;
+        let days_ms = config.slice_ms.unwrap_or(i64::MAX).saturating_mul(SUMMARY_DAYS_MIN);
+        let length_ms =
+            grid.step_ms.saturating_mul(SUMMARY_STEPS).max(reach_ms / WINDOW_PARTS_MAX).max(days_ms);
+        if length_ms >= reach_ms {
+            return Ok(None);
+        }
+        let long_selects =
+            first_step.selects.iter().filter(|select| span_ms(select.range) > length_ms).count();
+        let slice = self.plan_first_steps(plan, node, grid.steps.min((length_ms / grid.step_ms) as usize))?;
+        let summarized = windows::find(self.expr, &slice, length_ms.saturating_add(1), config).len();
+        Ok((summarized >= long_selects).then_some(length_ms))
     }
 
     /// Returns whether the result of a step is the same whichever other steps are evaluated with it.
