@@ -38,6 +38,7 @@ static PAGES: &[(&str, &str)] = include_pages![
     "glossary.md",
     "grafana.md",
     "http-api.md",
+    "known-problems.md",
     "kubernetes.md",
     "limits.md",
     "metrics.md",

@@ -142,7 +142,7 @@ impl RawS3 {
                 format!("config.endpoint {endpoint:?} has a scheme: write {:?}", host.trim_end_matches('/'));
             return Err(config_error(reason + ", and insecure: true for plain HTTP"));
         }
-        url::Url::parse(&format!("http://{endpoint}")).map(drop).map_err(|error| {
+        reqwest::Url::parse(&format!("http://{endpoint}")).map(drop).map_err(|error| {
             config_error(format!("config.endpoint {endpoint:?} is not HOST or HOST:PORT: {error}"))
         })
     }

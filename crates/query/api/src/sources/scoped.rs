@@ -136,6 +136,7 @@ mod tests {
             ("cluster", &[("cluster", "shop")], false),
         ] {
             let alert = ActiveAlert {
+                hold: None,
                 labels: LabelSet::from_pairs(labels.iter().copied()),
                 annotations: Default::default(),
                 state: "firing",
