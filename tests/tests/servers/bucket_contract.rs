@@ -112,7 +112,7 @@ async fn check_listing(bucket: &ObjectBucket) {
     let paths: Vec<Path> =
         (0..LISTED_OBJECTS).map(|number| Path::from(format!("log/1/{number:02}"))).collect();
     for path in paths.iter().chain([&Path::from("logs/other")]) {
-        create(bucket, path, String::new()).await.expect("there is none");
+        create(bucket, path, path.to_string()).await.expect("there is none");
     }
     let listed: Vec<ObjectMeta> = bucket.list(Some(&folder)).try_collect().await.expect("the store answers");
     assert_eq!(sort_locations(listed), paths);
