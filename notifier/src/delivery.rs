@@ -145,6 +145,7 @@ impl DeliveryJob {
             renderer: &MessageRenderer::new(templates, &receiver.name, &self.message, self.now)
                 .reporting_to(&errors),
             secrets,
+            is_test: false,
         };
         let parcel = receiver.integrations[self.integration].target.build(&input);
         problems.extend(errors.borrow().iter().map(ToString::to_string));

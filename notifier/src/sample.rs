@@ -67,6 +67,7 @@ impl NotifierSetup {
                 renderer: &MessageRenderer::new(&self.templates, receiver, &message, now)
                     .reporting_to(&errors),
                 secrets: &secrets,
+                is_test: false,
             };
             refusal = refusal.or(integration.target.build(&input).err());
         }

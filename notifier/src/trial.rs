@@ -11,7 +11,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use alertmanager::message::{NotificationMessage, TextMap};
+use alertmanager::message::NotificationMessage;
 use alertmanager::{InhibitionIndex, LastSteps, NotificationReason, SilenceIndex, plan};
 use alertmanager_state::{AlertFingerprint, AlertMatcher, PostedAlert};
 use model::{LabelSet, TimestampMs};
@@ -21,8 +21,8 @@ use crate::setup::NotifierSetup;
 use crate::snapshot::NotifierSnapshot;
 use crate::store::StateView;
 
-/// Begins the name and the summary of an alert that is really sent.
-const TEST_PREFIX: &str = "[TEST] ";
+/// Begins the summary of an alert that is really sent.
+const TEST_PREFIX: &str = "TEST: ";
 /// The label that such an alert also gets, for programs.
 const TEST_LABEL: &str = "norn_test";
 
@@ -165,16 +165,9 @@ fn make_posted(alert: &TrialAlert, external_url: &str) -> PostedAlert {
     }
 }
 
-/// Marks the message of one alert where templates are most likely to show it. The alert was routed without the marks.
+/// Marks the alert itself, for receivers that get no title. Its own labels stay, since templates may choose a channel by them.
 fn mark_as_test(message: &mut NotificationMessage) {
-    let prefix = |texts: &mut TextMap, name: &str| {
-        texts.entry(name.to_owned()).or_default().insert_str(0, TEST_PREFIX)
-    };
-    if message.group_labels.contains_key("alertname") {
-        prefix(&mut message.group_labels, "alertname");
-    }
-    prefix(&mut message.common_labels, "alertname");
-    prefix(&mut message.common_annotations, "summary");
+    message.common_annotations.entry("summary".to_owned()).or_default().insert_str(0, TEST_PREFIX);
     message.common_labels.insert(TEST_LABEL.to_owned(), "true".to_owned());
     for alert in &mut message.alerts {
         alert.labels = LabelSet::from_pairs(&message.common_labels);

@@ -53,7 +53,7 @@ async fn it_names_what_mutes_an_alert_and_sends_only_on_request() {
     assert!(!shown.contains("MARKER") && inbox.got().is_empty(), "{shown}");
 
     assert!(check("--send").await.expect("no error").contains("SENT: the service accepted it"));
-    assert_eq!(inbox.nth(1).await.body["commonLabels"]["alertname"], "[TEST] DiskFull");
+    assert_eq!(inbox.nth(1).await.body["commonLabels"]["norn_test"], "true");
     inbox.set_behaviour(InboxBehaviour::Fails);
     assert_eq!(check("--send").await, Err("norn: 1 of 1 messages had an error\n".to_owned()));
 }

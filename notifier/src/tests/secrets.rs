@@ -31,6 +31,7 @@ async fn check(integration: &str, before_key: &str) {
             sent_at: now,
             renderer: &MessageRenderer::new(&setup.templates, "r", &message, now),
             secrets: &secrets,
+            is_test: false,
         };
         let Ok(OutgoingMessage::Http(exchange)) = target.build(&input) else {
             panic!("no request was built")

@@ -8,7 +8,7 @@ use alertmanager::message::NotificationMessage;
 use alertmanager::receivers::{
     DeliveryVerdict, HttpExchange, IntegrationConfig, OutgoingMessage, ReceiverInput, TemplateRenderer as _,
 };
-use config::SecretSource;
+use config::{HttpAuthentication, HttpClient, SecretSource};
 use http_client::{HttpClientSettings, HttpSession};
 use model::TimestampMs;
 use uuid::Uuid;
@@ -85,10 +85,23 @@ pub(super) async fn try_receiver(
         if let Err(DeliveryVerdict::Busy(reason) | DeliveryVerdict::Refused(reason)) = outcome {
             trial.delivery.errors.push(reason);
         }
-        trial.delivery.errors.iter_mut().for_each(|error| *error = trial.hidden.hide_within(error));
+        trial.delivery.errors.iter_mut().for_each(|error| *error = trial.hidden.hide_in_answer(error));
         deliveries.push(trial.delivery);
     }
     deliveries
+}
+
+/// Returns the credentials and the values of `http_headers` that a client sends as they are.
+fn list_client_secrets(client: &HttpClient) -> Vec<&SecretSource> {
+    let credentials = match &client.authentication {
+        Some(
+            HttpAuthentication::Basic { password: secret, .. }
+            | HttpAuthentication::Credentials { credentials: secret, .. }
+            | HttpAuthentication::Token(secret),
+        ) => Some(secret),
+        Some(HttpAuthentication::Oauth2(_) | HttpAuthentication::Sigv4(_)) | None => None,
+    };
+    client.headers.iter().flat_map(|(_, values)| values).chain(credentials).collect()
 }
 
 impl IntegrationTrial<'_> {
@@ -101,6 +114,12 @@ impl IntegrationTrial<'_> {
                 read.map_err(|error| DeliveryVerdict::Refused(error.to_string()))?
             };
             self.secrets.insert(source.clone(), text);
+        }
+        if self.mode == TrialMode::Send {
+            // The client adds these itself, and reports those that it cannot read. A service may quote them in its answer.
+            for source in list_client_secrets(&self.integration.http) {
+                self.hidden.add(&http_client::read_source(source).await.unwrap_or_default());
+            }
         }
         Ok(())
     }
@@ -127,6 +146,7 @@ impl IntegrationTrial<'_> {
             sent_at: now,
             renderer: &renderer.reporting_to(&errors),
             secrets: &self.secrets,
+            is_test: self.mode == TrialMode::Send,
         });
         self.delivery.errors.extend(errors.into_inner().iter().map(ToString::to_string));
         Ok(built?)

@@ -8,6 +8,8 @@ use serde_json::Value;
 const HIDDEN: &str = "<secret>";
 /// A shorter secret is hidden only where it is a whole value, since it could be a part of any word.
 const WITHIN_BYTES_MIN: usize = 6;
+/// What precedes the credentials that a client encodes or fetches itself, and that are therefore not known here.
+const CREDENTIAL_SCHEMES: [&str; 2] = ["Basic ", "Bearer "];
 /// How much of an answer is shown.
 const ANSWER_CHARACTERS_MAX: usize = 2000;
 
@@ -21,7 +23,9 @@ pub(super) struct SecretTexts {
 
 impl SecretTexts {
     pub(super) fn add(&mut self, secret: &str) {
-        self.texts.extend(Some(secret.trim().to_owned()).filter(|secret| !secret.is_empty()));
+        // Quotes that a file has by mistake are sent too, and an answer in JSON escapes them.
+        let secret = secret.trim().trim_matches(['"', '\'']);
+        self.texts.extend(Some(secret.to_owned()).filter(|secret| !secret.is_empty()));
         self.texts.sort_by_key(|text| std::cmp::Reverse(text.len()));
     }
 
@@ -39,6 +43,20 @@ impl SecretTexts {
         }
         let long = self.texts.iter().filter(|secret| secret.len() >= WITHIN_BYTES_MIN);
         long.fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN))
+    }
+
+    /// As [`Self::hide_within`], for a text that may quote a service's answer, and so the request's `Authorization`.
+    pub(super) fn hide_in_answer(&self, text: &str) -> String {
+        let is_token = |c: char| c.is_ascii_alphanumeric() || "-._~+/=".contains(c);
+        CREDENTIAL_SCHEMES.into_iter().fold(self.hide_within(text), |text, scheme| {
+            let mut parts = text.split(scheme);
+            let mut shown = parts.next().unwrap_or_default().to_owned();
+            for part in parts {
+                let rest = part.trim_start_matches(is_token);
+                shown.extend([scheme, if rest.len() < part.len() { HIDDEN } else { "" }, rest]);
+            }
+            shown
+        })
     }
 
     /// Returns the body as indented JSON, or as a line for each field of a form. Secrets are looked for in the decoded values.
@@ -63,6 +81,7 @@ impl SecretTexts {
             }
             Err(_) => self.hide_within(String::from_utf8_lossy(body).trim()),
         };
+        let text = self.hide_in_answer(&text);
         // A verdict knows which parts of a URL to hide.
         let hidden = self.urls.iter().fold(DeliveryVerdict::Refused(text), DeliveryVerdict::hide_url);
         let DeliveryVerdict::Refused(text) = hidden else { return String::new() };

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use axum::Router;
-use axum::http::{StatusCode, Uri};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -114,7 +114,7 @@ async fn a_sent_message_is_marked_and_has_an_incident_of_its_own() {
     assert_eq!(refused.errors, ["unexpected status code 404: seen at <hidden>"]);
     let firing = got.try_recv().expect("a message");
     assert_eq!(firing["groupKey"], r#"{}:{alertname="DiskFull"}:test"#);
-    assert_eq!(firing["groupLabels"]["alertname"], "[TEST] DiskFull");
+    assert_eq!(firing["commonAnnotations"]["summary"], "TEST: ");
     assert_eq!(firing["alerts"][0]["labels"][TEST_LABEL], "true");
     got.try_recv().expect("the refused one");
 
@@ -122,4 +122,28 @@ async fn a_sent_message_is_marked_and_has_an_incident_of_its_own() {
     let resolved = got.try_recv().expect("a message");
     assert_eq!((resolved["status"].as_str(), &resolved["groupKey"]), (Some("resolved"), &firing["groupKey"]));
     assert!(got.try_recv().is_err(), "the second integration wants no resolutions");
+}
+
+#[tokio::test]
+async fn a_test_says_so_with_any_template_and_shows_no_credentials_that_a_service_quotes() {
+    let quote = |headers: HeaderMap| async move { (StatusCode::UNAUTHORIZED, format!("{headers:?}")) };
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
+    let url = format!("http://{}", listener.local_addr().expect("it is bound"));
+    tokio::spawn(async move { axum::serve(listener, Router::new().fallback(quote)).await });
+    let integrations = r##"
+        slack_configs: [{api_url: 'URL/s', title: down, channel: '#{{ .CommonLabels.alertname }}', http_config: {http_headers: {X-Key: {secrets: [MARKER]}}}}],
+        pagerduty_configs: [{url: 'URL/', routing_key: k, description: down, http_config: {basic_auth: {username: u, password: MARKER}}}],
+        opsgenie_configs: [{api_url: 'URL/', api_key: '"MARKER"', message: down}],
+        rocketchat_configs: [{api_url: 'URL/', token: MARKER, token_id: MARKER, title: down}],
+        webex_configs: [{api_url: 'URL/', room_id: r, message: down, http_config: {authorization: {credentials: MARKER}}}]"##;
+    let setup = with_integrations(&integrations.replace("URL", &url));
+    let groups = setup.try_routes(&make_alert(), "", TrialMode::Send).await;
+    assert_eq!(groups[0].deliveries.len(), 5);
+    for delivery in &groups[0].deliveries {
+        let shown = format!("{delivery:?}");
+        assert!(shown.contains("TEST: down") && shown.contains("401"), "{shown}");
+        // The second is `u:MARKER` in base64.
+        assert!(!shown.contains("MARKER") && !shown.contains("dTpNQVJLRVI"), "{shown}");
+    }
+    assert!(format!("{groups:?}").contains("#DiskFull"), "the channel is that of the real alert");
 }

@@ -238,6 +238,8 @@ pub struct ReceiverInput<'a> {
     pub renderer: &'a dyn TemplateRenderer,
     /// The texts of [`Integration::sources`], which are read again for each notification.
     pub secrets: &'a HashMap<SecretSource, String>,
+    /// Whether the message is a test, which its title then says whatever the templates are.
+    pub is_test: bool,
 }
 
 /// The requests or the mail to send.
@@ -256,6 +258,16 @@ impl ReceiverInput<'_> {
     /// Renders a template, or the default if it fails.
     fn text_or(&self, template: &str, default: &str) -> String {
         self.text(template).or_else(|_| self.renderer.builtin().text(default)).unwrap_or_default()
+    }
+
+    /// Renders the line that people read first, or the default title if its template fails.
+    fn title(&self, template: &str) -> String {
+        self.mark(self.text_or(template, DEFAULT_TITLE))
+    }
+
+    /// Marks the start of a text if the message is a test. The mark has no character that Telegram's Markdown reserves.
+    fn mark(&self, text: String) -> String {
+        if self.is_test { format!("TEST: {text}") } else { text }
     }
 
     /// Renders a template that a message can do without; empty if it fails.

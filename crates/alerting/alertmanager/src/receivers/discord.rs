@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::size::SizeLimit;
 use super::{
-    DEFAULT_BODY, DEFAULT_TITLE, HttpMessage, Integration, IntegrationConfig, OutgoingMessage,
-    ReceiverDefaults, ReceiverInput, SectionCheck, object,
+    DEFAULT_BODY, HttpMessage, Integration, IntegrationConfig, OutgoingMessage, ReceiverDefaults,
+    ReceiverInput, SectionCheck, object,
 };
 use crate::MessageError;
 
@@ -64,7 +64,7 @@ impl Integration for Discord {
         ]);
         message["content"] = Value::String(input.body(&self.keys.content, "", DISCORD_CONTENT));
         message["embeds"] = json!([{
-            "title": DISCORD_TITLE.shorten(input.text_or(&self.keys.title, DEFAULT_TITLE)),
+            "title": DISCORD_TITLE.shorten(input.title(&self.keys.title)),
             "description": input.body(&self.keys.message, DEFAULT_BODY, DISCORD_MESSAGE),
             "color": if input.message.is_firing() { 0x99_2d22 } else { 0x2e_cc71 },
         }]);

@@ -17,8 +17,8 @@ use self::change::{IssueChange, in_english};
 use super::request::join_url;
 use super::size::{AlertsFit, SizeLimit};
 use super::{
-    DEFAULT_MARKDOWN, DEFAULT_TITLE, HttpExchange, HttpMessage, Integration, IntegrationConfig,
-    OutgoingMessage, ReceiverDefaults, ReceiverInput, SectionCheck, object,
+    DEFAULT_MARKDOWN, HttpExchange, HttpMessage, Integration, IntegrationConfig, OutgoingMessage,
+    ReceiverDefaults, ReceiverInput, SectionCheck, object,
 };
 use crate::MessageError;
 
@@ -222,7 +222,7 @@ impl Jira {
         group_label: String,
     ) -> Result<Value, MessageError> {
         // Jira refuses a summary of several lines.
-        let summary = input.text_or(&self.summary.template, DEFAULT_TITLE).replace(['\r', '\n'], " ");
+        let summary = input.title(&self.summary.template).replace(['\r', '\n'], " ");
         let description = if self.needs_document {
             render_document(&self.description.template, input)
         } else {

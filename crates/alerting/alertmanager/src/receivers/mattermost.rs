@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::size::SizeLimit;
 use super::{
-    DEFAULT_COLOR, DEFAULT_LINK, DEFAULT_MARKDOWN, DEFAULT_SENDER, DEFAULT_TITLE, HttpMessage, Integration,
+    DEFAULT_COLOR, DEFAULT_LINK, DEFAULT_MARKDOWN, DEFAULT_SENDER, HttpMessage, Integration,
     IntegrationConfig, OutgoingMessage, ReceiverDefaults, ReceiverInput, SectionCheck, object,
 };
 use crate::MessageError;
@@ -201,9 +201,9 @@ fn render_attachment(attachment: &MattermostAttachment, input: &ReceiverInput<'_
     });
     object([
         ("text", Value::String(body)),
-        ("fallback", text_or(attachment.fallback.as_deref(), DEFAULT_TITLE)),
+        ("fallback", json!(input.title(attachment.fallback.as_deref().unwrap_or_default()))),
         ("color", text_or(attachment.color.as_deref(), DEFAULT_COLOR)),
-        ("title", text_or(attachment.title.as_deref(), DEFAULT_TITLE)),
+        ("title", json!(input.title(attachment.title.as_deref().unwrap_or_default()))),
         ("title_link", text_or(attachment.title_link.as_deref(), DEFAULT_LINK)),
         ("pretext", json!(input.body(&attachment.pretext, "", MATTERMOST_TEXT))),
         ("author_name", text(&attachment.author_name)),

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::size::SizeLimit;
 use super::{
-    DEFAULT_BODY, DEFAULT_LINK, DEFAULT_TITLE, HttpExchange, HttpMessage, Integration, IntegrationConfig,
-    OutgoingMessage, ReceiverDefaults, ReceiverInput, SectionCheck, object, shortened,
+    DEFAULT_BODY, DEFAULT_LINK, HttpExchange, HttpMessage, Integration, IntegrationConfig, OutgoingMessage,
+    ReceiverDefaults, ReceiverInput, SectionCheck, object, shortened,
 };
 use crate::MessageError;
 
@@ -149,10 +149,7 @@ impl Integration for Opsgenie {
         let of_alert = |action| format!("{}v2/alerts/{alias}/{action}?identifierType=alias", self.api_url);
         let mut requests = Vec::new();
         if input.message.is_firing() {
-            let message = Value::String(shortened(
-                &input.text_or(&self.keys.message, DEFAULT_TITLE),
-                OPSGENIE_MESSAGE_MAX,
-            ));
+            let message = Value::String(shortened(&input.title(&self.keys.message), OPSGENIE_MESSAGE_MAX));
             let description =
                 Value::String(input.body(&self.keys.description, DEFAULT_BODY, OPSGENIE_DESCRIPTION));
             let mut details = input.message.common_labels.clone();

@@ -9,9 +9,8 @@ use serde_json::{Value, json};
 
 use super::size::AlertsFit;
 use super::{
-    DEFAULT_LINK, DEFAULT_SENDER, DEFAULT_TITLE, HttpMessage, Integration, IntegrationConfig,
-    OutgoingMessage, ReceiverDefaults, ReceiverInput, SectionCheck, TemplateRenderer, inline, object,
-    shortened,
+    DEFAULT_LINK, DEFAULT_SENDER, HttpMessage, Integration, IntegrationConfig, OutgoingMessage,
+    ReceiverDefaults, ReceiverInput, SectionCheck, TemplateRenderer, inline, object, shortened,
 };
 use crate::MessageError;
 use crate::message::to_json;
@@ -199,8 +198,7 @@ impl Pagerduty {
     fn request(&self, input: &ReceiverInput<'_>, details: Value) -> Result<HttpMessage, MessageError> {
         let text = |template: &str| Value::String(input.optional(template));
         let text_or = |template: &str, default| Value::String(input.text_or(template, default));
-        let description =
-            shortened(&input.text_or(&self.keys.description, DEFAULT_TITLE), PAGERDUTY_DESCRIPTION_MAX);
+        let description = shortened(&input.title(&self.keys.description), PAGERDUTY_DESCRIPTION_MAX);
         let is_firing = input.message.is_firing();
         let action = if is_firing { "trigger" } else { "resolve" };
         let key = input.text(input.secret(&self.key)?)?;

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::request::encode_parameters;
 use super::size::{SizeLimit, TextMarkup};
 use super::{
-    DEFAULT_BODY, DEFAULT_LINK, DEFAULT_TITLE, DeliveryVerdict, HttpMessage, Integration, IntegrationConfig,
+    DEFAULT_BODY, DEFAULT_LINK, DeliveryVerdict, HttpMessage, Integration, IntegrationConfig,
     OutgoingMessage, ReceiverDefaults, ReceiverInput, SectionCheck,
 };
 use crate::MessageError;
@@ -105,7 +105,7 @@ impl Integration for Pushover {
         let message = input.fitted(&self.keys.message, DEFAULT_BODY, PUSHOVER_MESSAGE, markup).text;
         let message = if message.trim().is_empty() { EMPTY_MESSAGE } else { message.trim() };
         let mut parameters = vec![
-            ("title", PUSHOVER_TITLE.shorten(input.text_or(&self.keys.title, DEFAULT_TITLE))),
+            ("title", PUSHOVER_TITLE.shorten(input.title(&self.keys.title))),
             ("message", message.to_owned()),
             ("url", PUSHOVER_LINK.shorten(input.text_or(&self.keys.url, DEFAULT_LINK))),
             ("url_title", input.optional(&self.keys.url_title)),

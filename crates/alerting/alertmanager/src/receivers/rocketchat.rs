@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::request::join_url;
 use super::size::SizeLimit;
 use super::{
-    DEFAULT_BODY, DEFAULT_LINK, DEFAULT_TITLE, DeliveryVerdict, HttpMessage, Integration, IntegrationConfig,
+    DEFAULT_BODY, DEFAULT_LINK, DeliveryVerdict, HttpMessage, Integration, IntegrationConfig,
     OutgoingMessage, ReceiverDefaults, ReceiverInput, SectionCheck, object, shortened,
 };
 use crate::MessageError;
@@ -166,7 +166,7 @@ impl Integration for Rocketchat {
             button["msg_in_chat_window"] = json!(false);
             button
         });
-        let title = shortened(&input.text_or(&self.keys.title, DEFAULT_TITLE), ROCKETCHAT_TITLE_MAX);
+        let title = shortened(&input.title(&self.keys.title), ROCKETCHAT_TITLE_MAX);
         let attachment = object([
             ("title", json!(title)),
             ("title_link", json!(input.text_or(&self.keys.title_link, DEFAULT_LINK))),

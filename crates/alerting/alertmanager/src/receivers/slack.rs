@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::size::SizeLimit;
 use super::{
-    DEFAULT_BODY, DEFAULT_COLOR, DEFAULT_LINK, DEFAULT_SENDER, DEFAULT_TITLE, DeliveryVerdict, HttpMessage,
-    Integration, IntegrationConfig, OutgoingMessage, ReceiverDefaults, ReceiverInput, SectionCheck, inline,
-    object, shortened,
+    DEFAULT_BODY, DEFAULT_COLOR, DEFAULT_LINK, DEFAULT_SENDER, DeliveryVerdict, HttpMessage, Integration,
+    IntegrationConfig, OutgoingMessage, ReceiverDefaults, ReceiverInput, SectionCheck, inline, object,
+    shortened,
 };
 use crate::MessageError;
 
@@ -227,10 +227,7 @@ impl Integration for Slack {
         });
         let actions = self.actions.iter().filter_map(|action| slack_action(action, input).ok());
         let mut attachment = object([
-            (
-                "title",
-                Value::String(shortened(&input.text_or(&self.keys.title, DEFAULT_TITLE), SLACK_TITLE_MAX)),
-            ),
+            ("title", Value::String(shortened(&input.title(&self.keys.title), SLACK_TITLE_MAX))),
             ("title_link", text_or(&self.keys.title_link, DEFAULT_LINK)),
             ("pretext", Value::String(input.body(&self.keys.pretext, "", SLACK_ATTACHMENT_TEXT))),
             ("fields", Value::Array(fields.collect())),
@@ -242,7 +239,7 @@ impl Integration for Slack {
         ]);
         // These are always there.
         attachment["text"] = Value::String(input.body(&self.keys.text, DEFAULT_BODY, SLACK_ATTACHMENT_TEXT));
-        attachment["fallback"] = text_or(&self.keys.fallback, DEFAULT_TITLE);
+        attachment["fallback"] = Value::String(input.title(&self.keys.fallback));
         attachment["callback_id"] = text(&self.keys.callback_id);
         attachment["footer"] = text(&self.keys.footer);
         let mut message = object([

@@ -156,7 +156,7 @@ fn is_temporary(response: &str) -> bool {
 /// Returns the subject as one short line.
 fn subject(sns: &Sns, input: &ReceiverInput<'_>) -> String {
     let subject = input.text(&sns.keys.subject).or_else(|_| input.text(SUBJECT)).unwrap_or_default();
-    shortened(subject.replace(char::is_control, " ").trim(), SUBJECT_CHARACTERS_MAX)
+    shortened(input.mark(subject).replace(char::is_control, " ").trim(), SUBJECT_CHARACTERS_MAX)
 }
 
 /// Returns the attributes that have a name and a value.

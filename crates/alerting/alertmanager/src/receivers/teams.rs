@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::size::SizeLimit;
 use super::{
-    DEFAULT_MARKDOWN, DEFAULT_TITLE, HttpMessage, Integration, IntegrationConfig, OutgoingMessage,
-    ReceiverDefaults, ReceiverInput, SectionCheck,
+    DEFAULT_MARKDOWN, HttpMessage, Integration, IntegrationConfig, OutgoingMessage, ReceiverDefaults,
+    ReceiverInput, SectionCheck,
 };
 use crate::MessageError;
 use crate::message::to_json;
@@ -111,7 +111,7 @@ impl Integration for Teams {
 
 fn teams_workflow(teams: &Teams, input: &ReceiverInput<'_>) -> Result<HttpMessage, MessageError> {
     let color = if input.message.is_firing() { "Attention" } else { "Good" };
-    let title = TEAMS_TITLE.shorten(input.text_or(&teams.title, DEFAULT_TITLE));
+    let title = TEAMS_TITLE.shorten(input.title(&teams.title));
     let message = json!({
         "type": "message",
         "attachments": [{
@@ -148,8 +148,8 @@ fn teams_connector(
     let message = json!({
         "@context": "http://schema.org/extensions",
         "type": "MessageCard",
-        "title": TEAMS_TITLE.shorten(input.text_or(&teams.title, DEFAULT_TITLE)),
-        "summary": TEAMS_TITLE.shorten(input.text_or(summary, DEFAULT_TITLE)),
+        "title": TEAMS_TITLE.shorten(input.title(&teams.title)),
+        "summary": TEAMS_TITLE.shorten(input.title(summary)),
         "text": "",
         "themeColor": if input.message.is_firing() { "8C1A1A" } else { "2DC72D" },
     });

@@ -113,7 +113,7 @@ impl Integration for Telegram {
             if fitted.is_intact || markup == TextMarkup::Html { &self.keys.parse_mode } else { "" };
         let message = object([
             ("chat_id", json!(input.secret(&self.chat_id)?)),
-            ("text", Value::String(fitted.text)),
+            ("text", Value::String(input.mark(fitted.text))),
             ("parse_mode", json!(parse_mode)),
             (
                 "message_thread_id",

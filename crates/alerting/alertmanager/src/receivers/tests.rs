@@ -140,6 +140,7 @@ fn sent(
             sent_at: TimestampMs(1_798_089_738_000),
             renderer: &PlainRenderer,
             secrets: &secrets,
+            is_test: false,
         };
         let integration = &config.receivers[due.receiver].integrations[due.integration];
         match integration.target.build(&input).expect("a letter") {

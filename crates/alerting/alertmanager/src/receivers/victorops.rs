@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::request::join_url;
 use super::size::SizeLimit;
 use super::{
-    DEFAULT_BODY, DEFAULT_SENDER, DEFAULT_TITLE, DeliveryVerdict, HttpMessage, Integration,
-    IntegrationConfig, OutgoingMessage, ReceiverDefaults, ReceiverInput, SectionCheck,
+    DEFAULT_BODY, DEFAULT_SENDER, DeliveryVerdict, HttpMessage, Integration, IntegrationConfig,
+    OutgoingMessage, ReceiverDefaults, ReceiverInput, SectionCheck,
 };
 use crate::MessageError;
 
@@ -134,7 +134,7 @@ impl Integration for Victorops {
         let mut message = json!({
             "message_type": message_type,
             "entity_id": input.incident_key(),
-            "entity_display_name": input.text_or(&self.keys.entity_display_name, DEFAULT_TITLE),
+            "entity_display_name": input.title(&self.keys.entity_display_name),
             "state_message": input.body(&self.keys.state_message, DEFAULT_BODY, VICTOROPS_MESSAGE),
             "monitoring_tool": input.text_or(&self.keys.monitoring_tool, DEFAULT_SENDER),
         });

@@ -74,7 +74,7 @@ impl Integration for Webex {
     }
 
     fn build(&self, input: &ReceiverInput<'_>) -> Result<OutgoingMessage, MessageError> {
-        let text = input.body(&self.keys.message, DEFAULT_BODY, WEBEX_MESSAGE);
+        let text = input.mark(input.body(&self.keys.message, DEFAULT_BODY, WEBEX_MESSAGE));
         let room_id = input.destination("room_id", &self.keys.room_id)?;
         Ok(HttpMessage::json("POST", &self.api_url, &json!({ "markdown": text, "roomId": room_id }))?.into())
     }

@@ -215,7 +215,7 @@ impl Wechat {
             ("text", json!({ "content": "" })),
             ("markdown", json!({ "content": "" })),
         ]);
-        let content = input.body(&self.keys.message, DEFAULT_BODY, WECHAT_MESSAGE);
+        let content = input.mark(input.body(&self.keys.message, DEFAULT_BODY, WECHAT_MESSAGE));
         message[self.keys.message_type.as_str()]["content"] = Value::String(content);
         message
     }

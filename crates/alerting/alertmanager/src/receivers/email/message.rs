@@ -10,7 +10,7 @@ use lettre::message::{MultiPart, SinglePart};
 use super::{Email, EmailThread, SmtpConfig};
 use crate::MessageError;
 use crate::receivers::size::{SizeLimit, TextMarkup};
-use crate::receivers::{DEFAULT_BODY, DEFAULT_TITLE, ReceiverInput, addresses};
+use crate::receivers::{DEFAULT_BODY, ReceiverInput, addresses};
 
 /// A little below the most that a template may write.
 const PART_SIZE: SizeLimit = SizeLimit::Bytes(900_000);
@@ -40,7 +40,7 @@ pub(super) fn build(email: &Email, input: &ReceiverInput<'_>) -> Result<EmailMes
     let mut headers = Vec::new();
     for (name, template) in &email.headers {
         let value = match name.as_str() {
-            "Subject" => Ok(input.text_or(template, DEFAULT_TITLE)),
+            "Subject" => Ok(input.title(template)),
             "From" => input.text(template).or_else(|_| input.text(&email.from)),
             "To" => input.text(template).or_else(|_| input.text(&email.to)),
             _ => input.text(template),

@@ -43,6 +43,7 @@ fn build(
         sent_at: TimestampMs(now_ms),
         renderer: &PlainRenderer,
         secrets: &secrets,
+        is_test: false,
     };
     let Ok(OutgoingMessage::Http(exchange)) = integration.target.build(&input) else {
         panic!("no request was built")
