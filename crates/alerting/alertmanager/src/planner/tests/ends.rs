@@ -81,12 +81,15 @@ fn who_never_heard_of_an_alert_hears_nothing_of_its_end() {
 
 #[test]
 fn without_send_resolved_an_alert_that_ended_in_a_silence_is_new_when_it_returns() {
-    let mut world = told_of_both("  routes: [{receiver: b}]");
-    world.silence(10, 20, "a");
-    world.post(10, 10, A);
-    assert!(world.run(10..20).is_empty());
-    world.post(20, FOREVER, A);
-    assert_eq!(world.run(20..30), ["27: a b /"]);
+    // The second silence ends before the group's step, as an acknowledgement does.
+    for silence_end in [20, 11] {
+        let mut world = told_of_both("  routes: [{receiver: b}]");
+        world.silence(10, silence_end, "a");
+        world.post(10, 10, A);
+        assert!(world.run(10..20).is_empty());
+        world.post(20, FOREVER, A);
+        assert_eq!(world.run(20..30), ["27: a b /"], "the silence ends at {silence_end}");
+    }
 }
 
 #[test]
