@@ -111,6 +111,10 @@ fn divide(
             if !is_usual || known.is_unknown_successor() {
                 return None;
             }
+            // Others may have its value on series about it, such as a probe. They must not answer for its alerts.
+            if read.iter().all(|other| other.external.get(label) != Some(&known.name)) {
+                absent_values.insert(known.name.clone());
+            }
             continue;
         }
         absent_values.insert(known.external.get(label)?.clone());
@@ -170,6 +174,8 @@ mod tests {
             ("load > 1", KnownCluster::default(), None),
             ("load > 1", KnownCluster { presence, ..cluster("us", Some(&[])) }, Some("edge eu shared")),
             ("load > 1", silent.clone(), Some("edge eu shared")),
+            ("load > 1", KnownCluster { name: "shared".into(), ..silent.clone() }, Some("edge eu")),
+            ("load > 1", KnownCluster { name: "eu".into(), ..silent.clone() }, Some("edge eu shared")),
             ("load > 1", KnownCluster { takeover_ms: Some(TimestampMs(1)), ..silent }, None),
         ] {
             let expr = promql::parse(query).expect("a valid query");

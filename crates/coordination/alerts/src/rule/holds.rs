@@ -108,7 +108,7 @@ impl RuleAlerts {
             let is_read = is_present
                 || read_clusters.as_ref().is_none_or(|read| read.values.contains(labels.get(&read.label)));
             let last_read_ms = former.read_ms.unwrap_or(between.start);
-            let new = match result.classify_for(former) {
+            let new = match result.classify_for(former, stage.state()) {
                 _ if !is_read => {
                     let reason = "its cluster did not answer";
                     Some(AlertHold { reason, latest_end_ms: None, read_ms: Some(last_read_ms), ..former })
@@ -154,10 +154,14 @@ pub(super) fn load_hold(state: &RuleAlertState, stage: &AlertStage) -> Option<Bo
 
 impl NewResult<'_> {
     /// Classifies the time since the last result that covered an alert's cluster.
-    fn classify_for(&self, hold: AlertHold) -> Gap {
-        let Some(read_ms) = hold.read_ms else {
+    fn classify_for(&self, hold: AlertHold, state: AlertState) -> Gap {
+        let Some(mut read_ms) = hold.read_ms else {
             return classify(self.evidence, self.between, self.options, self.times);
         };
+        if state == AlertState::Firing {
+            // A cluster answers before it has scraped, so the alert is held after an absence of any length.
+            read_ms = read_ms.max(self.between.start.min(self.between.end - self.times.outage_tolerance_ms));
+        }
         let evidence =
             GapEvidence { unread_since_ms: Some(read_ms + self.options.interval_ms), ..self.evidence };
         classify(evidence, TimeRange::new(read_ms, self.between.end), self.options, self.times)

@@ -74,7 +74,8 @@ fn the_tolerance_ends_a_hold_whose_recording_rule_goes_on_failing() {
 
 #[test]
 fn only_an_answer_of_its_own_cluster_resolves_an_alert() {
-    assert_eq!(states(&format!("x{}_", "c".repeat(200)), options(0, 0)), "F".repeat(201) + "R");
+    // The cluster answers before it has scraped, so the alert is held for the lookback.
+    assert_eq!(states(&format!("x{}______", "c".repeat(200)), options(0, 0)), "F".repeat(206) + "R");
 }
 
 #[test]
