@@ -166,7 +166,7 @@ export function Group({ of, knowledge, areMany, isOpenAtFirst }: GroupProps) {
   const columns = [...(areMany ? [CLUSTER_COLUMN] : []), ...COLUMNS, ...(knowledge || areMany ? [notifications] : [])];
   const number = (isCounted: (alert: Triaged) => boolean) => alerts.filter(isCounted).length;
   const undelivered = number((alert) => alert.isUndelivered);
-  const counts = { firing: number(({ state }) => state === 'firing'), suppressed: number((alert) => alert.isSuppressed), pending: number(({ state }) => state !== 'firing'), 'more not loaded': of.omitted.firing + of.omitted.pending };
+  const counts = { firing: number(({ state }) => state === 'firing'), held: number(({ held }) => held !== undefined), suppressed: number((alert) => alert.isSuppressed), pending: number(({ state }) => state !== 'firing'), 'more not loaded': of.omitted.firing + of.omitted.pending };
   const summary = Object.entries(counts).flatMap(([state, many]) => (many > 0 ? [`${count(many)} ${state}`] : []));
   const origin = !sources[0] ? 'sent to the Alertmanager' : isAlarm(sources[0].rule) ? 'built-in alarm' : `group ${sources[0].group.name}`;
   return (
