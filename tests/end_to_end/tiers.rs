@@ -276,20 +276,20 @@ async fn a_rule_keeps_its_alert_when_the_hub_below_restarts_in_an_outage() {
     fs::write(dir.join("rules.yml"), rules.to_string()).expect("a file");
     let clusters = format!("clusters: [{}]", entry("region", &region.address));
     let top = Site::start(dir, "cluster: top", (&clusters, "rule_files: [../rules.yml]"), &[]).await.norn;
-    let wait_for_rule = async |expected_error: &str| {
+    let wait_for_rule = async |hold_reason: Option<&str>| {
         until("a rule that fires", async || {
             let rules = top.api().data("/api/v1/rules", &[("clusters", "top")]).await?;
             let rule = &rules["groups"][0]["rules"][0];
-            let has_error = rule["lastError"].as_str().unwrap_or_default().contains(expected_error);
-            if rule["state"] == "firing" && has_error { Ok(()) } else { Err(rules.to_string()) }
+            let has_reason = rule["heldAlerts"]["reason"].as_str() == hold_reason;
+            if rule["state"] == "firing" && has_reason { Ok(()) } else { Err(rules.to_string()) }
         })
         .await;
     };
-    wait_for_rule("").await;
+    wait_for_rule(None).await;
     region.norn.kill();
     eu.norn.kill();
     region.restart().await;
-    wait_for_rule(r#"cluster "eu": it cannot be reached"#).await;
+    wait_for_rule(Some("its cluster did not answer")).await;
 }
 
 #[tokio::test]
