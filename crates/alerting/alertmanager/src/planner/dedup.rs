@@ -37,7 +37,7 @@ pub(super) fn find(look: &PlannerInput<'_>, draft: &GroupDraft<'_>, group: usize
         let entry = entry.with_left_out(left_out.iter().map(|alert| alert.fingerprint));
         let Some(reason) = reason(*before, &entry, has_ends, integration, route) else {
             let corrected = before.filter(|_| !integration.sends_resolved);
-            let corrected = corrected.and_then(|before| without_hidden_ends(look, draft, before, flushed_at));
+            let corrected = corrected.and_then(|before| without_hidden_ends(draft, before, flushed_at));
             due.log.extend(corrected.map(|entry| (key.clone(), entry)));
             continue;
         };
@@ -151,20 +151,11 @@ fn reason(
 /// Removes the alerts that ended while they were hidden from the entry of an integration that sends no resolutions. If they
 /// fire again, they count as new.
 fn without_hidden_ends(
-    look: &PlannerInput<'_>,
     draft: &GroupDraft<'_>,
     before: &LogEntry,
     flushed_at: TimestampMs,
 ) -> Option<LogEntry> {
-    // An acknowledgement ends with its alert, and so before the step.
-    let has_ended_silenced = |alert: &DraftAlert| {
-        let alert = look.alerts[alert.index];
-        !look.silences.silenced_by(&alert.labels, alert.known_end()).is_empty()
-    };
-    let ended = draft
-        .alerts
-        .iter()
-        .filter(|alert| alert.is_resolved && (alert.is_hidden || has_ended_silenced(alert)));
+    let ended = draft.alerts.iter().filter(|alert| alert.is_hidden && alert.is_resolved);
     let ended = sorted_fingerprints(ended.map(|alert| alert.fingerprint));
     let mut entry = before.clone();
     entry.firing.retain(|alert| ended.binary_search(alert).is_err());

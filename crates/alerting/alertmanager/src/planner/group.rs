@@ -116,7 +116,10 @@ impl<'a> GroupDraft<'a> {
         let is_resolved = step.is_some_and(|at| alert.known_end() <= at);
         // The alerts that inhibited this one at the step may be forgotten, and the step may have had another receiver.
         let is_outdated = !is_resolved && alert.known_end() <= look.steps.interrupted_at(look);
-        let is_hidden = hidden.is_some() || step.is_none() || is_outdated;
+        // An acknowledgement ends with its alert, and so before the step.
+        let has_ended_silenced =
+            is_resolved && !look.silences.silenced_by(&alert.labels, alert.known_end()).is_empty();
+        let is_hidden = hidden.is_some() || step.is_none() || is_outdated || has_ended_silenced;
         self.alerts.push(DraftAlert { index, fingerprint, is_resolved, is_hidden });
         let status = hidden.unwrap_or_else(|| self.status(fingerprint));
         self.group.alerts.push(GroupedAlert { alert: index, status });

@@ -61,13 +61,16 @@ fn an_alert_that_messages_left_out_is_new_after_its_silence_and_its_end_is_told(
 
 #[test]
 fn an_incident_stays_open_until_its_last_muted_alert_ends() {
-    let mut world = told_of_both("  routes: [{receiver: pager}]");
-    world.silence(10, FOREVER, "a");
-    world.silence(10, FOREVER, "b");
-    world.post(10, 10, A);
-    assert!(world.run(10..200).is_empty());
-    world.post(200, 200, B);
-    assert_eq!(world.run(200..300), ["207: / a b"]);
+    // The second silence ends with its alert, as an acknowledgement does.
+    for silence_end in [FOREVER, 11] {
+        let mut world = told_of_both("  routes: [{receiver: pager}]");
+        world.silence(10, silence_end, "a");
+        world.silence(10, FOREVER, "b");
+        world.post(10, 10, A);
+        assert!(world.run(10..200).is_empty(), "the silence ends at {silence_end}");
+        world.post(200, 200, B);
+        assert_eq!(world.run(200..300), ["207: / a b"]);
+    }
 }
 
 #[test]
