@@ -93,6 +93,12 @@ mod tests {
             assert!(check(other).is_empty(), "{other}");
         }
         assert!(check_manifests(&write_manifest("["), RuleSyntax::default()).is_err());
+        for (key, typo) in [("groups:", "group:"), ("spec:", "specs:")] {
+            assert!(
+                check(&rules.replace(key, typo))[0].ends_with("write the rules under spec.groups"),
+                "{typo}"
+            );
+        }
     }
 
     #[test]

@@ -215,7 +215,8 @@ impl OperatorFollower {
                 }
                 read(&file, &rule_errors::write_file(&groups), owner.clone())
             };
-            let mut groups = translate::rule_groups(&resource.spec, resource.rule_scope.as_deref());
+            let mut groups = translate::rule_groups(&resource.spec, resource.rule_scope.as_deref())
+                .map_err(anyhow::Error::msg)?;
             let (rules, skipped) =
                 rule_errors::read_valid_rules(&mut groups, read_confined).map_err(anyhow::Error::msg)?;
             let of_tenant = owner.map(|owner| TenantUse::from_rules(owner, resource, &groups));

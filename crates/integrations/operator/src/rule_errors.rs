@@ -14,7 +14,7 @@ use super::translate;
 pub struct RuleManifest {
     /// Its name, without the namespace.
     pub name: String,
-    groups: Value,
+    groups: Result<Value, String>,
 }
 
 impl RuleManifest {
@@ -38,8 +38,9 @@ impl RuleManifest {
     ///
     /// # Errors
     /// A line for each part that a ruler would skip.
-    pub fn read<T>(mut self, read: impl Fn(&str) -> Result<T, String>) -> Result<T, Vec<String>> {
-        match read_valid_rules(&mut self.groups, |groups| read(&write_file(groups))) {
+    pub fn read<T>(self, read: impl Fn(&str) -> Result<T, String>) -> Result<T, Vec<String>> {
+        let mut groups = self.groups.map_err(|error| vec![error])?;
+        match read_valid_rules(&mut groups, |groups| read(&write_file(groups))) {
             Ok((rules, errors)) if errors.is_empty() => Ok(rules),
             Ok((_, errors)) => Err(errors),
             Err(error) => Err(vec![error]),

@@ -397,7 +397,8 @@ fn rules_read_and_write_only_their_namespace() {
             rule_scope: Some("all".to_owned()),
             spec: json!({"groups": [{"name": "g", "rules": [rule]}]}),
         };
-        let mut groups = translate::rule_groups(&metadata.spec, metadata.rule_scope.as_deref());
+        let mut groups =
+            translate::rule_groups(&metadata.spec, metadata.rule_scope.as_deref()).expect("it has groups");
         assert_eq!(groups[0]["scope"], "all");
         let applied =
             NamespaceEnforcer::new(&enforcing(json!(null)), "own").apply_to_rules(&metadata, &mut groups);

@@ -57,14 +57,21 @@ const BARE_JOB_SIZE: usize = 20;
 const TEXT_BYTES_PER_SETTING: usize = 64;
 
 /// Returns the groups of a `PrometheusRule`, with the scope from its annotation.
-pub(super) fn rule_groups(spec: &Value, scope: Option<&str>) -> Value {
+///
+/// # Errors
+/// If `spec` or `groups` is misspelt, which would otherwise look like a resource without rules.
+pub(super) fn rule_groups(spec: &Value, scope: Option<&str>) -> Result<Value, String> {
+    let keys = spec.as_object().ok_or("it has no spec: write the rules under spec.groups")?;
+    if let Some(key) = keys.keys().next().filter(|_| !keys.contains_key("groups")) {
+        return Err(format!("spec has the unknown key {key:?}: write the rules under spec.groups"));
+    }
     let mut groups = spec["groups"].clone();
     for group in groups.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
         if let Some(scope) = scope {
             group.insert("scope".to_owned(), json!(scope));
         }
     }
-    groups
+    Ok(groups)
 }
 
 /// Returns a warning for each setting of a monitor that has no effect.
