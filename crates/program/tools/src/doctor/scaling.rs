@@ -59,7 +59,7 @@ pub(super) fn check_removal(
     }
     if let Err(obstacle) = predict_drain(state, rooms, leaving) {
         return Finding::Failure(format!(
-            "the replicas of {names} do not fit on the other ingesters, since {obstacle}. Until then, keep ingester.replicas higher"
+            "the replicas of {names} do not fit on the other ingesters, since {obstacle}. Do that in an upgrade of its own, and keep ingester.replicas higher until then"
         ));
     }
     let replicas = leaving.iter().flat_map(|member| rooms[&member.node].replicas.values());
