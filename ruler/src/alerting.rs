@@ -10,9 +10,12 @@
 //! Below the cluster level that introduces the alert state, alerts exist only in this process.
 
 mod abandoned;
+pub(crate) mod alert_copy;
+pub(crate) mod expand;
 mod former_copies;
 mod moved;
 mod namesakes;
+pub(crate) mod notices;
 mod owned_rule;
 mod takeover;
 
@@ -31,18 +34,18 @@ use session::{KnownSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
 
 pub(crate) use self::abandoned::retire_abandoned_groups;
+use self::expand::TemplateExpander;
 pub(crate) use self::moved::FormerRules;
 pub(crate) use self::namesakes::match_stored_ids;
 use self::namesakes::{make_id, match_ids};
+use self::notices::{GroupNotices, OwnedNotices};
 pub(crate) use self::owned_rule::{OwnedRule, PART_ALERTS_MAX, SharedAlerts};
-use crate::expand::TemplateExpander;
-use crate::failed_recordings::FailedRecordings;
-use crate::gaps::DataGaps;
+use crate::checks::failed_recordings::FailedRecordings;
+use crate::checks::gaps::DataGaps;
+use crate::definitions::load::LoadedGroup;
 use crate::group::memory::TextMemory;
 use crate::groups::WorkerPorts;
-use crate::load::LoadedGroup;
 use crate::metrics::AlertMetrics;
-use crate::notices::{GroupNotices, OwnedNotices};
 use crate::query::{LiveQueriers, QuerySample};
 use crate::{AlertSettings, RulerError};
 

@@ -15,10 +15,10 @@ use promql::ast::{AtModifier, DurationSpec, NodeKind, ValueType};
 use promql::function::FunctionKind;
 use selection::ExternalLabels;
 
-use crate::load::{LoadedGroup, load, resolve};
+use crate::definitions::load::{LoadedGroup, load, resolve};
+use crate::group::record::name_results;
 use crate::query::QuerySample;
-use crate::record::name_results;
-use crate::schedule::GroupSchedule;
+use crate::worker::schedule::GroupSchedule;
 use crate::{RulerConfig, RulerError};
 
 /// One recording rule with the settings of its group.

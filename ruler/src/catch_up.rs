@@ -10,6 +10,7 @@
 //! Invariants: no stored sample changes; no time is filled from before an edit of the rules, or before a delete; a current evaluation
 //! waits for nothing here; alerting rules are never evaluated late.
 
+pub(crate) mod deletes;
 mod evidence;
 mod fill;
 
@@ -26,9 +27,9 @@ use tracing::info;
 
 use self::fill::OutageFiller;
 use crate::RulerError;
-use crate::missed::{MissedEvaluations, Outage};
+use crate::group::recorder::GroupRecorder;
 use crate::query::LiveQueriers;
-use crate::recorder::GroupRecorder;
+use crate::worker::missed::{MissedEvaluations, Outage};
 
 /// How many queries for missed evaluations a ruler runs at once: a tenth of the queriers' quota for rules.
 const QUERIES_AT_ONCE_MAX: usize = 2;

@@ -5,8 +5,11 @@
 //! that none is forgotten: `open_series` if this worker wrote it, `inherited` if the worker before an edit did, and otherwise only in the
 //! shards, where those of `rules_to_look_up` are searched.
 
+pub(crate) mod endings;
 pub(crate) mod memory;
 mod open_series;
+pub(crate) mod record;
+pub(crate) mod recorder;
 mod run;
 
 use std::collections::{BTreeSet, HashSet};
@@ -21,16 +24,16 @@ use session::{KnownSession, LiveMembership, LossLog, SessionError};
 use storage::{Appender, MemoryPool};
 use tracing::warn;
 
+use self::endings::{GroupEndings, is_named_by};
 use self::open_series::OpenSeries;
+use self::recorder::GroupRecorder;
 use self::run::EvaluationTotals;
 pub(crate) use self::run::GroupLost;
 use crate::RulerError;
 use crate::alerting::{GroupAlerts, OwnedAlerts};
-use crate::endings::{GroupEndings, is_named_by};
-use crate::load::LoadedGroup;
+use crate::definitions::load::LoadedGroup;
 use crate::metrics::GroupMetrics;
 use crate::query::LiveQueriers;
-use crate::recorder::GroupRecorder;
 use crate::status::SharedStatus;
 
 /// One group with its state between evaluations.

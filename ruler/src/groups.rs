@@ -4,6 +4,8 @@
 //! changed group gets a new worker, which starts when the old one has ended: it keeps the alerts of the remaining rules, and
 //! ends the series that its rules no longer produce. A removed group ends all its series, lets its alerts expire and releases its lease.
 
+pub(crate) mod assignment;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,25 +20,25 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use crate::alert_copy::AlertStateCopy;
+use crate::alerting::alert_copy::AlertStateCopy;
+use crate::alerting::notices::GroupNotices;
 use crate::alerting::{FormerRules, GroupAlerts};
 use crate::catch_up::{CatchUpPorts, GroupCatchUp};
-use crate::endings::GroupEndings;
-use crate::failed_recordings::FailedRecordings;
-use crate::gaps::DataGaps;
+use crate::checks::failed_recordings::FailedRecordings;
+use crate::checks::gaps::DataGaps;
+use crate::checks::late_input::{LateArrivals, LateInput};
+use crate::checks::missing_metrics::{LOOKUPS_AT_ONCE_MAX, MetricCheck};
+use crate::definitions::load::{ConfiguredGroups, LoadedGroup, NamedFile, resolve};
+use crate::group::endings::GroupEndings;
+use crate::group::recorder::GroupRecorder;
 use crate::group::{GroupEvaluator, WorkerState};
-use crate::late_input::{LateArrivals, LateInput};
-use crate::load::{ConfiguredGroups, LoadedGroup, NamedFile, resolve};
 use crate::metrics::RulerMetrics;
-use crate::missed::MissedEvaluations;
-use crate::missing_metrics::{LOOKUPS_AT_ONCE_MAX, MetricCheck};
-use crate::notices::GroupNotices;
 use crate::query::LiveQueriers;
-use crate::recorder::GroupRecorder;
-use crate::schedule::GroupSchedule;
-use crate::scraper_wait::{ScraperBacklog, ScraperWait};
 use crate::senders::AlertSenders;
 use crate::status::{GroupStatus, SharedStatus};
+use crate::worker::missed::MissedEvaluations;
+use crate::worker::schedule::GroupSchedule;
+use crate::worker::scraper_wait::{ScraperBacklog, ScraperWait};
 use crate::worker::{GroupWorker, TAKEOVERS_AT_ONCE_MAX, WorkerSignals};
 use crate::{AlertSettings, RulerConfig};
 

@@ -37,65 +37,39 @@
 //! result breaks a limit, writes nothing; series that vanish from a rule's result get a staleness marker at that time. A
 //! hand-over ends only the series that vanished meanwhile (`endings`), and resets no alert. Source of all behaviour: Prometheus 3, `rules/`.
 
-mod alert_copy;
+mod alarms;
 mod alerting;
-mod assignment;
+mod analysis;
 mod backfill;
 mod catch_up;
 mod checks;
 mod config;
-mod deletes;
-mod endings;
+mod definitions;
 mod error;
-mod expand;
-mod expression;
-mod failed_recordings;
-mod gaps;
 mod group;
 mod groups;
-mod hub_alarms;
-mod inputs;
-mod joins;
-mod lapses;
-mod late_input;
-mod lints;
-mod load;
 mod metrics;
-mod missed;
-mod missing_metrics;
-mod needed_metrics;
-mod notices;
-mod outage;
-mod peers;
-mod progress;
 mod query;
-mod record;
-mod recorder;
-mod resources;
 mod role;
 mod rule_test;
-mod rules_service;
-mod schedule;
-mod scraper_wait;
 mod senders;
 mod status;
-mod uploads;
 mod worker;
 
 #[cfg(test)]
 mod tests;
 
 pub use crate::config::{AlertSettings, AlertmanagerAccess, RulerConfig};
+pub use alarms::hub_alarms::HubAlarms;
+pub use analysis::joins::unsafe_joins;
+pub use analysis::lints::lints;
 pub use backfill::BackfillRule;
+pub use definitions::load::{RuleSyntax, check_rules, parse_rules};
+pub use definitions::resources::{CheckedManifest, check_manifests};
+pub use definitions::uploads::{RuleStore, RulerApi};
 pub use error::RulerError;
-pub use hub_alarms::HubAlarms;
-pub use joins::unsafe_joins;
-pub use lints::lints;
-pub use load::{RuleSyntax, check_rules, parse_rules};
-pub use resources::{CheckedManifest, check_manifests};
 pub use role::{RuleFiles, RuleSources, RulerAppenders, RulerRole};
 pub use rule_test::{RuleFailure, RuleTestOptions, RuleTester};
-pub use schedule::evaluation_span;
 pub use senders::KnownAlertmanagers;
 pub use status::{GroupStatus, MissingResults, RuleHealth, RuleStatus};
-pub use uploads::{RuleStore, RulerApi};
+pub use worker::schedule::evaluation_span;

@@ -8,7 +8,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
-use crate::load::LoadedGroup;
+use crate::definitions::load::LoadedGroup;
 
 /// Seconds; Prometheus has summaries of the same names, whose quantiles cannot be added up over rulers.
 const DURATION_BUCKETS: [f64; 9] = [0.001, 0.005, 0.02, 0.1, 0.5, 2.0, 10.0, 60.0, 300.0];

@@ -16,17 +16,19 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 use tracing::warn;
 
+use crate::alarms::outage;
 use crate::alerting::{FormerRules, retire_abandoned_groups};
 use crate::catch_up::CatchUpPorts;
-use crate::gaps::DataGaps;
+use crate::checks::gaps::DataGaps;
+use crate::definitions::load::{ConfiguredGroups, NamedFile, load};
+use crate::definitions::resources::parse_resource;
+use crate::definitions::uploads;
 use crate::groups::{GroupWorkers, WorkerPorts};
-use crate::load::{ConfiguredGroups, NamedFile, load};
 use crate::metrics::RulerMetrics;
-use crate::resources::parse_resource;
-use crate::rules_service::RulesService;
-use crate::scraper_wait::ScraperWait;
 use crate::senders::{AlertSenders, SendersMetrics};
-use crate::{AlertmanagerAccess, GroupStatus, RulerConfig, RulerError, checks, outage, uploads};
+use crate::status::rules_service::RulesService;
+use crate::worker::scraper_wait::ScraperWait;
+use crate::{AlertmanagerAccess, GroupStatus, RulerConfig, RulerError, checks};
 
 /// The ruler role of one process.
 pub struct RulerRole {

@@ -16,11 +16,11 @@ use selection::ExternalLabels;
 use service::chain;
 use storage::Queryable;
 
-use crate::expand::TemplateExpander;
-use crate::load::{LoadedGroup, NamedFile, resolve};
+use crate::alerting::expand::TemplateExpander;
+use crate::definitions::load::{LoadedGroup, NamedFile, resolve};
+use crate::group::record::name_results;
 use crate::metrics::TemplateMetrics;
 use crate::query::{QuerySample, RuleQueries};
-use crate::record::name_results;
 use crate::{AlertSettings, RulerConfig, RulerError};
 
 /// Settings for all rules of a [`RuleTester`].

@@ -1,5 +1,8 @@
 //! The status of rule groups: the source of `/api/v1/rules`.
 
+pub(crate) mod peers;
+pub(crate) mod rules_service;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,8 +14,8 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use proto::timers::{RULES_ALARM_DELAY, RULES_ALARM_DELAY_AFTER_WAIT};
 
-use crate::expression::RuleExpression;
-use crate::load::LoadedGroup;
+use crate::definitions::expression::RuleExpression;
+use crate::definitions::load::LoadedGroup;
 
 /// How the last evaluation went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -398,7 +401,7 @@ impl SharedStatus {
 mod tests {
     use super::*;
     use crate::RulerConfig;
-    use crate::load::{NamedFile, resolve};
+    use crate::definitions::load::{NamedFile, resolve};
 
     #[test]
     fn a_group_fails_by_one_rule_and_stalls_without_any_answer() {

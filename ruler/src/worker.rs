@@ -1,5 +1,11 @@
 //! The worker of one group: waits until it is assigned, evaluates one time after another, gives the group back.
 
+pub(crate) mod lapses;
+pub(crate) mod missed;
+pub(crate) mod progress;
+pub(crate) mod schedule;
+pub(crate) mod scraper_wait;
+
 use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
@@ -14,17 +20,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::{info, warn};
 
-use crate::assignment::{GroupAssignment, assignment, live_rulers};
+use self::lapses::run_while_member;
+use self::progress::GroupProgress;
+use self::schedule::GroupSchedule;
+use self::scraper_wait::ScraperWait;
+use crate::alerting::notices::OwnedNotices;
 use crate::catch_up::GroupCatchUp;
-use crate::gaps::DataGaps;
+use crate::checks::gaps::DataGaps;
+use crate::checks::late_input::LateInput;
+use crate::checks::missing_metrics::MetricCheck;
 use crate::group::{GroupEvaluator, GroupLost, WorkerState};
-use crate::lapses::run_while_member;
-use crate::late_input::LateInput;
-use crate::missing_metrics::MetricCheck;
-use crate::notices::OwnedNotices;
-use crate::progress::GroupProgress;
-use crate::schedule::GroupSchedule;
-use crate::scraper_wait::ScraperWait;
+use crate::groups::assignment::{GroupAssignment, assignment, live_rulers};
 
 /// How long a free group is left to the ruler that should have it: a heartbeat and an election.
 pub(crate) const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);

@@ -14,8 +14,8 @@ use session::{KnownSession, SessionError};
 use tracing::{info, warn};
 
 use super::moved::drop_group;
-use crate::assignment::live_rulers;
 use crate::groups::GroupWorkers;
+use crate::groups::assignment::live_rulers;
 
 /// As long as possible, since rules may only be slow to load. Two checks fit in before the built-in Alertmanager resolves the alerts.
 const ABANDONED_AFTER_MS: i64 = proto::timers::UNRENEWED_ALERT_MS - 2 * CHECK_INTERVAL.as_millis() as i64;

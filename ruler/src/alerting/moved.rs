@@ -24,11 +24,11 @@ use tracing::warn;
 use super::namesakes::{FORMER_NAMESAKES_MAX, list_alerting, list_ids, make_id, match_stored_ids};
 use super::owned_rule::{RuleState, StoredRule, load_in_parts, split_into_parts};
 use super::{GroupAlerts, OwnedAlerts, SharedAlerts, commit_error, report_ends};
-use crate::alert_copy::AlertStateCopy;
-use crate::expression::RuleExpression;
-use crate::gaps::DataGaps;
+use crate::alerting::alert_copy::AlertStateCopy;
+use crate::checks::gaps::DataGaps;
+use crate::definitions::expression::RuleExpression;
+use crate::definitions::load::{ConfiguredGroups, LoadedGroup};
 use crate::group::memory::TextMemory;
-use crate::load::{ConfiguredGroups, LoadedGroup};
 use crate::{AlertSettings, RulerError};
 
 /// How long one copy serves further rules, unless the rules change: all groups have their first evaluation within about this time.

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use alerts::{RuleAlertState, RuleId};
 use config::rules::{AlertingRule, RuleConfig};
 
-use crate::expression::RuleExpression;
-use crate::load::LoadedGroup;
+use crate::definitions::expression::RuleExpression;
+use crate::definitions::load::LoadedGroup;
 
 /// How many namesakes may have left a group. The ids are hashes, so the numbers in use can only be found by trying.
 pub(super) const FORMER_NAMESAKES_MAX: usize = 16;

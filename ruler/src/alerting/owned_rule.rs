@@ -6,7 +6,7 @@ use alerts::{AlertNotice, AlertState, RuleAlertState, RuleAlerts};
 use model::{LabelSet, TimestampMs};
 use parking_lot::Mutex;
 
-use crate::expression::RuleExpression;
+use crate::definitions::expression::RuleExpression;
 
 /// How many stored alerts are decoded at a time without a reservation.
 pub(crate) const PART_ALERTS_MAX: usize = 256;

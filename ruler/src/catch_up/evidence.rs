@@ -13,7 +13,7 @@ use service::chain;
 
 use super::GroupCatchUp;
 use crate::RulerError;
-use crate::missed::Outage;
+use crate::worker::missed::Outage;
 
 /// How many of its usual steps a series gets to go on: one until its next sample, and two for that to arrive.
 const GO_ON_STEPS: i64 = 3;

@@ -15,11 +15,11 @@ use storage::{AppendOutcome, MemoryReservation, QueryMemory, SeriesWrite};
 use super::GroupCatchUp;
 use super::evidence::Objection;
 use crate::RulerError;
-use crate::deletes::DeleteMark;
+use crate::catch_up::deletes::DeleteMark;
 use crate::group::memory::estimate_bytes;
-use crate::missed::CHANGED_REASON;
+use crate::group::recorder::{RuleSeries, append};
 use crate::query::LiveQueriers;
-use crate::recorder::{RuleSeries, append};
+use crate::worker::missed::CHANGED_REASON;
 
 /// How much later a value is stored if a staleness marker has its time. The marker stays, but hides the series no longer.
 const AFTER_MARKER_MS: i64 = 1;

@@ -23,9 +23,9 @@ use tracing::warn;
 use super::GroupEvaluator;
 use super::memory::{TextMemory, estimate_bytes};
 use crate::RulerError;
-use crate::load::LoadedGroup;
+use crate::definitions::load::LoadedGroup;
+use crate::group::recorder::{RuleSeries, append};
 use crate::query::{LiveQueriers, QuerySample, ResultNotes};
-use crate::recorder::{RuleSeries, append};
 use crate::status::AlertCounts;
 
 /// How many queries of one group run at once.

@@ -7,8 +7,8 @@ use config::rules::{RecordingRule, RuleConfig};
 use model::TimestampMs;
 
 use super::RulePosition;
-use crate::inputs::NamedSelector;
-use crate::load::LoadedGroup;
+use crate::analysis::inputs::NamedSelector;
+use crate::definitions::load::LoadedGroup;
 
 /// A rule, by its group and its index in it.
 type GroupRule<'a> = (&'a LoadedGroup, usize);
@@ -91,7 +91,7 @@ fn may_read((reader, index): GroupRule<'_>, group: &LoadedGroup, rule: &Recordin
 mod tests {
     use super::*;
     use crate::RulerConfig;
-    use crate::load::{NamedFile, resolve};
+    use crate::definitions::load::{NamedFile, resolve};
 
     const RULES: &str = r#"
 groups:

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tracing::info;
 
 use super::owner::{count_allowed_rules, find_groups, place_group};
-use crate::load::check_rules;
+use crate::definitions::load::check_rules;
 
 /// The longest name of a namespace or a group. Alloy's namespaces have up to 360 bytes, and a key in YAML at most 1,024.
 const NAME_BYTES_MAX: usize = 500;

@@ -15,7 +15,7 @@ use tracing::warn;
 
 use self::arrivals::LATE_MS;
 pub(crate) use self::arrivals::LateArrivals;
-use crate::load::{ConfiguredGroups, LoadedGroup};
+use crate::definitions::load::{ConfiguredGroups, LoadedGroup};
 use crate::status::SharedStatus;
 
 /// How often a group looks at the arrivals.

@@ -31,8 +31,8 @@ use tracing::{info, warn};
 
 pub(crate) use self::backlog::ScraperBacklog;
 use crate::group::GroupEvaluator;
-use crate::schedule::GroupSchedule;
 use crate::status::SharedStatus;
+use crate::worker::schedule::GroupSchedule;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

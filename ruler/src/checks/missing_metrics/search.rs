@@ -12,8 +12,8 @@ use proto::query::{JobMetric, MissingMetrics, NamedMetrics};
 use service::chain;
 
 use super::MetricCheck;
-use crate::load::LoadedGroup;
-use crate::needed_metrics::{NeededJob, NeededMetrics};
+use crate::analysis::needed_metrics::{NeededJob, NeededMetrics};
+use crate::definitions::load::LoadedGroup;
 use crate::query::LiveQueriers;
 
 /// How many recording rules one search checks for missing input. Any further ones are assumed to have their input.

@@ -8,7 +8,7 @@ use model::{MatchOp, Matcher};
 use promql::Expr;
 use promql::ast::{AtModifier, DurationSpec, NodeKind};
 
-use crate::inputs::find_exact_name;
+use crate::analysis::inputs::find_exact_name;
 
 /// How many metrics of one rule are looked up.
 const METRICS_MAX: usize = 100;
@@ -123,8 +123,8 @@ mod tests {
 
     #[test]
     fn the_rule_that_the_chart_always_loads_needs_no_spoke() {
-        let file =
-            config::rules::parse(include_str!("../../charts/norn/files/spokes.yaml")).expect("a rule file");
+        let file = config::rules::parse(include_str!("../../../charts/norn/files/spokes.yaml"))
+            .expect("a rule file");
         let rules = file.groups.iter().flat_map(|group| &group.rules);
         let needed = rules
             .flat_map(|rule| NeededMetrics::from_expr(&promql::parse(rule.expr()).expect("valid")).names);

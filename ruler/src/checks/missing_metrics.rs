@@ -13,8 +13,8 @@ use tokio::sync::Semaphore;
 use tracing::info;
 
 use self::search::{MetricSearch, MissingMetric};
-use crate::load::{ConfiguredGroups, LoadedGroup};
-use crate::needed_metrics::NeededMetrics;
+use crate::analysis::needed_metrics::NeededMetrics;
+use crate::definitions::load::{ConfiguredGroups, LoadedGroup};
 use crate::query::LiveQueriers;
 use crate::status::SharedStatus;
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use session::KnownSession;
 use tokio::sync::OnceCell;
 
-use crate::peers::ask_others;
+use crate::status::peers::ask_others;
 
 /// About how long it takes to notice that the control group or a member is gone.
 const NOTICED_AFTER_MS: i64 = proto::timers::USABLE_LEASE.as_millis() as i64 + 1_000;

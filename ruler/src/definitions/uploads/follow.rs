@@ -17,8 +17,8 @@ use service::chain;
 use storage::{MemoryError, MemoryReservation};
 
 use crate::RulerError;
+use crate::definitions::load::NamedFile;
 use crate::groups::{GroupWorkers, UploadKey};
-use crate::load::NamedFile;
 
 /// Applying a change looks at all groups, so the uploads within this time are applied together.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

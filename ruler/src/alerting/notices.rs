@@ -23,9 +23,9 @@ use session::{KnownSession, LiveMembership};
 use tracing::warn;
 
 use crate::AlertSettings;
+use crate::alerting::expand::view_parameters;
 use crate::alerting::{OwnedRule, SharedAlerts};
-use crate::expand::view_parameters;
-use crate::load::LoadedGroup;
+use crate::definitions::load::LoadedGroup;
 use crate::senders::{AlertSenders, SendRight};
 
 /// How late a lapsed membership may be noticed for its alerts still to be sent one last time: the cluster gives the group to no

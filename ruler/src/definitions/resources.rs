@@ -8,7 +8,7 @@ use config::rules::RuleFile;
 use operator::RuleManifest;
 
 use crate::RuleSyntax;
-use crate::load::{NamedFile, check_rule};
+use crate::definitions::load::{NamedFile, check_rule};
 
 /// The name of a `PrometheusRule` in a file, with its rules or a line for each part that a ruler would skip.
 pub type CheckedManifest = (String, Result<RuleFile, Vec<String>>);

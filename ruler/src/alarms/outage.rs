@@ -14,11 +14,11 @@ use proto::control::AlarmCause;
 use session::{ClusterAlarms, ClusterSession};
 use tokio::sync::Notify;
 
+use crate::alerting::notices::GroupNotices;
 use crate::alerting::{PART_ALERTS_MAX, match_stored_ids};
 use crate::groups::GroupWorkers;
-use crate::notices::GroupNotices;
-use crate::peers::ask_others;
 use crate::senders::SendRight;
+use crate::status::peers::ask_others;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the control group must be away before alerts are sent from the alert state: a ruler that was only paused is back by then.

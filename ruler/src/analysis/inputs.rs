@@ -9,7 +9,7 @@ use model::{MatchOp, Matcher};
 use promql::ast::NodeKind;
 use promql::{Expr, ParserOptions};
 
-use crate::needed_metrics::NeededMetrics;
+use crate::analysis::needed_metrics::NeededMetrics;
 
 /// The most rules of a run. Each is compared with all others, and a group may have tens of thousands.
 const RUN_RULES_MAX: usize = 256;

@@ -13,8 +13,8 @@ use alerts::{ProgressKind, RecordingProgress};
 use model::{TimeRange, TimestampMs};
 use tokio::time::Instant;
 
-use crate::deletes::DeleteMark;
-use crate::missed::{CHANGED_REASON, MissedEvaluations, Outage};
+use crate::catch_up::deletes::DeleteMark;
+use crate::worker::missed::{CHANGED_REASON, MissedEvaluations, Outage};
 
 /// For how long a ruler from before 0.7.0 goes on without committing its progress.
 const PERIODIC_COMMIT_MS_MAX: i64 = 75_000;

@@ -10,9 +10,9 @@ use session::KnownSession;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 
 use crate::RulerError;
-use crate::load::LoadedGroup;
+use crate::definitions::load::LoadedGroup;
+use crate::group::record::name_results;
 use crate::query::QuerySample;
-use crate::record::name_results;
 
 /// The most series of a result that are named on an async thread.
 const INLINE_SERIES_MAX: usize = 256;

@@ -22,7 +22,7 @@ use proto::rules::RecordingOutcome;
 
 use self::readers::{InputLoss, find_alerting_readers};
 use crate::groups::GroupWorkers;
-use crate::peers::ask_for_recordings;
+use crate::status::peers::ask_for_recordings;
 
 /// Far below the lookback, for which the last results of a failed rule stay visible.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(3);

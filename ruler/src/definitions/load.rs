@@ -14,9 +14,9 @@ use promql::ParserOptions;
 use service::chain;
 use service::files::expand;
 
-use crate::expand::check_templates;
-use crate::expression::RuleExpression;
-use crate::inputs::GroupInputs;
+use crate::alerting::expand::check_templates;
+use crate::analysis::inputs::GroupInputs;
+use crate::definitions::expression::RuleExpression;
 use crate::{RulerConfig, RulerError};
 
 /// A valid rule file with its name.

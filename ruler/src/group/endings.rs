@@ -22,10 +22,10 @@ use storage::{Appender, MemoryPool, SeriesWrite, WriteRequest};
 use tracing::warn;
 use writer::marker_delay;
 
-use crate::assignment::live_rulers;
-use crate::load::LoadedGroup;
-use crate::schedule::GroupSchedule;
+use crate::definitions::load::LoadedGroup;
+use crate::groups::assignment::live_rulers;
 use crate::worker::TAKE_LATER_GRACE;
+use crate::worker::schedule::GroupSchedule;
 
 /// How far back the samples of another ruler are looked for: the default lookback, and two intervals of that length.
 const LOOKUP_RANGE_MS: i64 = 900_000;
