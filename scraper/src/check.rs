@@ -9,8 +9,8 @@ use discovery::{DiscoverySet, FoundTargets, ScrapeConfig, TargetGroup};
 use model::LabelSetBuilder;
 use scrape::{RelabelResult, relabel};
 
-use crate::populate::{PopulatedTarget, before_relabeling, populate_group};
 use crate::target::{ScrapeJob, ScrapeTarget, TargetOrigin, label_map};
+use crate::target_list::populate::{PopulatedTarget, before_relabeling, populate_group};
 
 /// A discovered target and the result of relabelling.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,5 +1,10 @@
 //! Converts the body of a response to samples. CPU-bound: runs off the async threads.
 
+pub(crate) mod conversion;
+pub(crate) mod families;
+pub(crate) mod labelling;
+pub(crate) mod reading;
+
 use std::sync::Arc;
 
 use access::Tenants;
@@ -8,14 +13,14 @@ use remote_write_client::{RemoteItem, RemoteValue};
 use scrape::ExpositionFormat;
 use writer::{AppendData, HandleSample, SeriesHandle};
 
+use self::families::FamilyMetadata;
+use self::reading::BodyReader;
 use crate::ScraperError;
-use crate::body;
-use crate::families::FamilyMetadata;
-use crate::fetch::ScrapeResponse;
-use crate::reading::BodyReader;
 use crate::series_cache::SeriesCache;
-use crate::series_room::SeriesRoom;
+use crate::series_cache::series_room::SeriesRoom;
 use crate::target::ScrapeTarget;
+use crate::target_loop::body;
+use crate::target_loop::fetch::ScrapeResponse;
 
 /// Statistics of a scrape, even a failed one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

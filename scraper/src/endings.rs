@@ -9,6 +9,9 @@
 //!
 //! A process that stops abandons its endings. The other scrapers remember removed targets for that case (`removed_targets`).
 
+pub(crate) mod removed_targets;
+pub(crate) mod waiting_series;
+
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -23,9 +26,9 @@ use writer::{AppendData, SeriesHandle, marker_delay};
 use crate::collect::markers;
 use crate::held_scrapes::{self, FinishedScrape};
 use crate::role::ScraperShared;
-use crate::schedule::ScrapeSchedule;
 use crate::status::{ScrapeReport, TargetStatus};
 use crate::target::ScrapeTarget;
+use crate::target_loop::schedule::ScrapeSchedule;
 
 /// How many listed series may wait for their markers. A lookup that waits counts as one.
 pub(crate) const WAITING_SERIES_MAX: usize = 2_000_000;

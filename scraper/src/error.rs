@@ -3,7 +3,7 @@
 use http_client::HttpClientError;
 use scrape::ParseError;
 
-use crate::reading::VALUE_BYTES_MAX;
+use crate::collect::reading::VALUE_BYTES_MAX;
 
 /// An error of this crate.
 #[derive(Debug, thiserror::Error)]

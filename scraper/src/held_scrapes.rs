@@ -22,7 +22,7 @@ use crate::metrics::DropReason;
 use crate::ownership::TargetOwnership;
 use crate::role::ScraperShared;
 use crate::status::ScrapeReport;
-use crate::tenants::mark_owner;
+use crate::target_loop::tenants::mark_owner;
 
 /// How often the membership is checked while scrapes are held.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);

@@ -34,47 +34,23 @@
 //! Not here: the formats and relabeling (`scrape`), where samples go (`writer`), how targets are found (the crate
 //! `discovery`) and asked (`http_client`).
 
-mod admission;
-mod body;
 mod check;
 mod collect;
 mod config_types;
-mod conversion;
 mod discovery;
 mod endings;
 mod error;
-mod failure_log;
-mod families;
-mod fetch;
-mod hand_over;
 mod held_scrapes;
-mod job_reports;
-mod labelling;
 mod metrics;
-mod owners;
 mod ownership;
-mod placement;
-mod populate;
-mod progress;
-mod reading;
 mod reconciler;
-mod removed_targets;
-mod report;
 mod role;
-mod schedule;
-mod scrape_service;
 mod series_cache;
-mod series_room;
-mod shard_queues;
 mod status;
 mod target;
 mod target_list;
 mod target_loop;
-mod tenants;
-mod unscraped;
-mod waiting_series;
 mod write_buffer;
-mod zone_counts;
 
 pub use check::{CheckedTarget, check_discovery};
 pub use config_types::ScraperConfig;

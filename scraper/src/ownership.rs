@@ -9,6 +9,11 @@
 //! Each scraper decides by its own copy of the state, and copies lag by different amounts. A scraper that leaves has stopped
 //! before the others hear of it. One that takes targets from scrapers that still run waits first (`hand_over`).
 
+pub(crate) mod job_reports;
+pub(crate) mod owners;
+pub(crate) mod unscraped;
+pub(crate) mod zone_counts;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -18,8 +23,8 @@ use cluster::{
 use model::NodeId;
 use session::LiveMembership;
 
-use crate::populate::DiscardedTarget;
 use crate::target::ScrapeTarget;
+use crate::target_list::populate::DiscardedTarget;
 
 /// A zone's scrapers keep this many percent of an even share of all targets, and at least [`KEPT_TARGETS_MIN`] each.
 const LOAD_PERCENT_MAX: u64 = 150;

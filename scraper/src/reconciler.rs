@@ -9,6 +9,9 @@
 //! its membership for lack of processor time would have to read and send all labels again, and would lose its next
 //! membership too.
 
+pub(crate) mod admission;
+pub(crate) mod hand_over;
+
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
@@ -24,14 +27,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
-use crate::admission::admit;
+use self::admission::admit;
+use self::hand_over::{HandOverWaits, MoveCause};
+use crate::endings::removed_targets::RemovedTargets;
 use crate::endings::{self, OpenSeries};
-use crate::hand_over::{HandOverWaits, MoveCause};
 use crate::held_scrapes;
 use crate::metrics::ScraperMetrics;
-use crate::owners::{AssignedTarget, TargetChanges, TargetOwners};
 use crate::ownership::TargetOwnership;
-use crate::removed_targets::RemovedTargets;
+use crate::ownership::owners::{AssignedTarget, TargetChanges, TargetOwners};
 use crate::role::ScraperShared;
 use crate::status::{ReportedTargets, StatusBoard, TargetStatus};
 use crate::target_list::TargetList;

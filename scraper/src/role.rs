@@ -26,21 +26,23 @@ use tracing::warn;
 use writer::ShardWriter;
 
 use crate::discovery as follow;
+use crate::endings::waiting_series::WaitingSeries;
 use crate::endings::{LOOKUPS_AT_ONCE_MAX, WAITING_SERIES_MAX};
-use crate::failure_log::FailureLogs;
-use crate::hand_over::MAKE_UPS_AT_ONCE_MAX;
 use crate::held_scrapes::{self, HeldScrapes};
 use crate::metrics::ScraperMetrics;
-use crate::progress::ProgressService;
+use crate::ownership::job_reports;
+use crate::ownership::unscraped::UnscrapedCheck;
+use crate::ownership::zone_counts;
+use crate::reconciler::hand_over::MAKE_UPS_AT_ONCE_MAX;
 use crate::reconciler::{self, LoopReconciler, ScrapeClearance};
-use crate::scrape_service::{LISTINGS_MAX, ScrapeService};
-use crate::series_room::SeriesRoom;
+use crate::series_cache::series_room::SeriesRoom;
 use crate::status::StatusBoard;
+use crate::status::progress::ProgressService;
+use crate::status::scrape_service::{LISTINGS_MAX, ScrapeService};
 use crate::target_list::TargetList;
-use crate::unscraped::UnscrapedCheck;
-use crate::waiting_series::WaitingSeries;
+use crate::target_loop::failure_log::FailureLogs;
 use crate::write_buffer::WriteBuffer;
-use crate::{ScraperConfig, ScraperError, job_reports, zone_counts};
+use crate::{ScraperConfig, ScraperError};
 
 /// How long a scraper that stops waits for its last scrapes to be parsed and stored.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(4);

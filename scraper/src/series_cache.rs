@@ -11,6 +11,7 @@
 //! never confused.
 
 mod content;
+pub(crate) mod series_room;
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
@@ -22,7 +23,7 @@ use writer::SeriesHandle;
 
 use self::content::LineContent;
 pub(crate) use self::content::LineSeries;
-use crate::series_room::{SeriesRoom, SeriesShare};
+use self::series_room::{SeriesRoom, SeriesShare};
 
 /// Marks a line that no scrape has seen.
 const NEVER: u32 = 0;

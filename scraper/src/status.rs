@@ -1,5 +1,8 @@
 //! The status of targets: written by the loops, read by the gRPC service.
 
+pub(crate) mod progress;
+pub(crate) mod scrape_service;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -9,10 +12,10 @@ use parking_lot::Mutex;
 use storage::MemoryReservation;
 use tokio::time::Instant;
 
-use crate::families::KnownFamilies;
-use crate::populate::{DiscardedTarget, before_relabeling};
-use crate::progress::TargetProgress;
+use self::progress::TargetProgress;
+use crate::collect::families::KnownFamilies;
 use crate::target::{ScrapeTarget, TargetOrigin};
+use crate::target_list::populate::{DiscardedTarget, before_relabeling};
 
 /// Health of a target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

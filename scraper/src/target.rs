@@ -54,7 +54,7 @@ pub(crate) struct ScrapeTarget {
     pub(crate) histograms: HistogramRules,
     /// Hash of labels and URL, equal on all scrapers.
     pub(crate) identity: u64,
-    /// The hash by which scrapers share it; see [`crate::placement`].
+    /// The hash by which scrapers share it; see [`crate::target_list::placement`].
     pub(crate) placement: u64,
     /// Set if the job has too many targets: scrapes fail without a request.
     pub(crate) over_target_limit: Option<usize>,

@@ -3,6 +3,9 @@
 //! Relabelling thousands of pods costs as much as scraping many of them, and few of them change at a time: the targets
 //! of a group are kept as long as the group and its job stay the same. So are the placements of a job, as long as all its groups do.
 
+pub(crate) mod placement;
+pub(crate) mod populate;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,9 +13,8 @@ use discovery::{DiscoveryConfig, FoundTargets, ScrapeConfig, TargetGroup};
 use hashbrown::{HashMap, HashSet};
 use tracing::warn;
 
+use self::populate::{DiscardedTarget, PopulatedTarget, populate_group};
 use crate::discovery::JobHealth;
-use crate::placement;
-use crate::populate::{DiscardedTarget, PopulatedTarget, populate_group};
 use crate::target::{ScrapeJob, ScrapeTarget};
 
 /// All targets, in the order of the configuration.
@@ -167,7 +169,7 @@ pub(crate) mod tests {
     use model::LabelSet;
 
     use super::*;
-    use crate::populate::before_relabeling;
+    use crate::target_list::populate::before_relabeling;
 
     pub(crate) fn jobs(text: &str) -> Vec<Arc<ScrapeConfig>> {
         let sources = config::ValueSources { base_dir: Path::new(""), variable: &|_| None };

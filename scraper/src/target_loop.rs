@@ -12,6 +12,13 @@
 //! ends. A loop that replaces it in this process gets their list. Another scraper looks them up in the shards. Those of a removed
 //! target get their markers from `endings`.
 
+pub(crate) mod body;
+pub(crate) mod failure_log;
+pub(crate) mod fetch;
+pub(crate) mod report;
+pub(crate) mod schedule;
+pub(crate) mod tenants;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,17 +30,17 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span, debug, field, info_span};
 use writer::AppendData;
 
+use self::fetch::{ScrapeResponse, TargetClient};
+use self::report::ReportSeries;
+use self::schedule::ScrapeSchedule;
 use crate::ScraperError;
 use crate::collect::{ScrapeCounts, TargetMemory, collect, markers};
 use crate::endings::{self, OpenSeries};
-use crate::fetch::{ScrapeResponse, TargetClient};
-use crate::hand_over::find_missed_scrape;
 use crate::held_scrapes::{self, FinishedScrape};
 use crate::metrics::DropReason;
 use crate::ownership::TargetOwnership;
-use crate::report::ReportSeries;
+use crate::reconciler::hand_over::find_missed_scrape;
 use crate::role::ScraperShared;
-use crate::schedule::ScrapeSchedule;
 use crate::status::{LastScrape, ScrapeReport, TargetHealth, TargetStatus};
 use crate::target::ScrapeTarget;
 

@@ -7,6 +7,8 @@
 //!
 //! Scraping continues meanwhile. What does not fit or waits too long is dropped, counted and logged.
 
+pub(crate) mod shard_queues;
+
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +24,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use writer::{AppendData, ShardAppend, ShardWriter};
 
+use self::shard_queues::{ShardQueues, WaitingPart, parts_of};
 use crate::metrics::{DropReason, ScraperMetrics};
-use crate::shard_queues::{ShardQueues, WaitingPart, parts_of};
 use crate::status::ScrapeReport;
 
 /// Pause before retrying a batch that the shard refused temporarily.

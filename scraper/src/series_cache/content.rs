@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use writer::SeriesHandle;
 
-use crate::conversion::HistogramPart;
+use crate::collect::conversion::HistogramPart;
 
 /// The series that a line belongs to.
 #[derive(Clone, Default)]

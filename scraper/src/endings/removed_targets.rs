@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use model::TimestampMs;
 
-use crate::owners::TargetChanges;
 use crate::ownership::TargetOwnership;
+use crate::ownership::owners::TargetChanges;
 use crate::target::ScrapeTarget;
 
 /// How long a target is remembered. After the default lookback its series have ended for queries anyway.

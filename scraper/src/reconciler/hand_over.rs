@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::role::ScraperShared;
-use crate::schedule::ScrapeSchedule;
 use crate::status::TargetStatus;
+use crate::target_loop::schedule::ScrapeSchedule;
 
 /// Time for running scrapers to hear that a target has moved, if they do not confirm that.
 const HAND_OVER_WAIT: Duration = Duration::from_secs(2);

@@ -13,9 +13,9 @@ use scrape::{CreatedLines, accept_header};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::ScraperError;
-use crate::body::{BodyEncoding, limit_of};
 use crate::role::ScraperShared;
 use crate::target::ScrapeTarget;
+use crate::target_loop::body::{BodyEncoding, limit_of};
 
 /// The buffer for a body is 1/32 larger than the last body. Otherwise one more digit in the body would make the buffer
 /// double and be copied.

@@ -11,8 +11,8 @@ use model::time::{ParseDurationError, format_duration_ms, parse_duration_ms};
 use model::{LabelSet, LabelSetBuilder};
 use scrape::{RelabelResult, relabel};
 
-use crate::placement;
 use crate::target::{ScrapeJob, ScrapeTarget, TargetOrigin};
+use crate::target_list::placement;
 
 /// The maximum number of labels of a target before relabeling, whose cost is quadratic in that number. A pod may have a hundred
 /// thousand.

@@ -13,12 +13,12 @@ use scrape::{
 use writer::{AppendData, HandleExemplar, HandleSample, SeriesHandle, TextSharing, WideValue};
 
 use crate::ScraperError;
+use crate::collect::conversion::{ConvertedHistogram, ConvertedSeries, HistogramAssembly, HistogramPart};
+use crate::collect::labelling::series_labels;
 use crate::collect::{ScrapeCounts, TargetMemory};
-use crate::conversion::{ConvertedHistogram, ConvertedSeries, HistogramAssembly, HistogramPart};
-use crate::labelling::series_labels;
-use crate::report::REPORT_SAMPLES_MAX;
 use crate::series_cache::{LineId, LineOccurrence, LineSeries};
 use crate::target::ScrapeTarget;
+use crate::target_loop::report::REPORT_SAMPLES_MAX;
 
 /// Maximum number of samples per scrape, whatever the job allows: limits the effect of a malicious target.
 const SAMPLES_MAX: u64 = 4_000_000;
@@ -336,7 +336,7 @@ fn exemplar_bytes(exemplars: &[SampleExemplar]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::series_room::SeriesRoom;
+    use crate::series_cache::series_room::SeriesRoom;
     use crate::target_list::ListMaker;
 
     /// Returns a target that is never asked, and its state at the start of a scrape.
