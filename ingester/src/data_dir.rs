@@ -6,6 +6,9 @@
 //! Once the cluster's level is above the first, the file says so in a format that the first release refuses: it would skip what it
 //! does not know in the log. `docs/formats/data-directory.md` specifies the file.
 
+pub(crate) mod admission;
+pub(crate) mod disk_reserve;
+
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};

@@ -5,6 +5,7 @@
 
 mod problems;
 mod records;
+pub(crate) mod unreadable;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

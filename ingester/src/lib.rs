@@ -26,44 +26,32 @@
 //! Invariants: nothing is acknowledged before it is committed and applied; only the leader of a shard builds and publishes its
 //! blocks, and a deposed one does no harm, because a block's name and bytes follow from the log.
 
-mod admission;
-mod bootstrapper;
 pub mod bucket;
 mod config;
+mod control_group;
 mod data_dir;
-mod digest_service;
-mod disk_reserve;
 mod error;
-mod evaluate;
 mod health;
 mod ingest_service;
+mod kubernetes;
 mod limits;
 mod membership;
 mod metrics;
-mod outdated_pod;
-mod peer_status;
-mod pod_watch;
 mod pushes;
-mod reads;
-mod redundancy_watch;
 mod role;
-mod room_report;
-mod sample_times_service;
 mod sending;
-mod settings;
 mod shard;
 pub mod shipping;
 mod store_service;
 pub mod survivor;
-mod unreadable;
 
-pub use admission::{admit, early_routes};
 pub use bucket::{bootstrap, content as bucket_content};
 pub use config::{IngesterConfig, LogConfig};
+pub use control_group::settings::SettingsRequest;
+pub use data_dir::admission::{admit, early_routes};
 pub use data_dir::{DataDir, NodeIdentity};
 pub use error::IngesterError;
 pub use health::SLOW as SLOW_SYNC;
-pub use outdated_pod::OutdatedPodWatch;
+pub use kubernetes::outdated_pod::OutdatedPodWatch;
 pub use pushes::PushConfig;
 pub use role::IngesterRole;
-pub use settings::SettingsRequest;

@@ -5,6 +5,8 @@
 //! two steps leaves nothing to clean up: the next one compares the same two lists. Leadership moves to the preferred leader,
 //! unless that one is slow or has failed recently, or the majority's disks are slow.
 
+pub(crate) mod peer_status;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +20,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
+use self::peer_status::{fetch_status, replicas_at};
 use crate::health::{ClusterHealth, Fitness};
-use crate::peer_status::{fetch_status, replicas_at};
 
 /// The interval between rounds, while there is work to do and otherwise.
 const ROUND_BUSY: Duration = Duration::from_millis(100);

@@ -13,9 +13,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use service::{AlarmInputs, MetricsRegistry};
 use tokio_util::sync::CancellationToken;
 
+use crate::health::unreadable::StoppedReplica;
 use crate::limits::metrics::LimitMetrics;
 use crate::shard::HostedShards;
-use crate::unreadable::StoppedReplica;
 
 /// How often the gauges are brought up to date.
 const REFRESH: Duration = Duration::from_secs(2);

@@ -32,12 +32,15 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use writer::ShardWriter;
 
-use crate::bootstrapper::ClusterBootstrapper;
 use crate::bucket::ClusterBucket;
-use crate::digest_service::DigestService;
-use crate::disk_reserve::{DiskMetrics, DiskReserve};
+use crate::control_group::bootstrapper::ClusterBootstrapper;
+use crate::control_group::redundancy_watch::RedundancyWatch;
+use crate::control_group::room_report::RoomReporter;
+use crate::data_dir::disk_reserve::{DiskMetrics, DiskReserve};
+use crate::health::unreadable::UnreadableReplicas;
 use crate::health::{ClusterHealth, HealthMetrics, HealthWatch};
 use crate::ingest_service::IngestService;
+use crate::kubernetes::pod_watch::PodWatch;
 use crate::limits::memory::HeadsMemory;
 use crate::limits::metrics::LimitMetrics;
 use crate::limits::room::HeadsRoom;
@@ -45,12 +48,7 @@ use crate::limits::screen::BatchScreen;
 use crate::limits::series_use::SeriesUse;
 use crate::membership::GroupMembership;
 use crate::metrics::{ClusterMetrics, IngesterMetrics};
-use crate::pod_watch::PodWatch;
 use crate::pushes::PushReceivers;
-use crate::reads::ReadAdmission;
-use crate::redundancy_watch::RedundancyWatch;
-use crate::room_report::RoomReporter;
-use crate::sample_times_service::SampleTimesService;
 use crate::sending::orders::SendingService;
 use crate::sending::{ConfiguredReceivers, SendingMetrics};
 use crate::shard::builds::BlockBuilds;
@@ -60,7 +58,9 @@ use crate::shard::late_budget::LateBudget;
 use crate::shard::replica::ShardReplica;
 use crate::shard::{HostedShards, ShardHost};
 use crate::store_service::StoreService;
-use crate::unreadable::UnreadableReplicas;
+use crate::store_service::digest_service::DigestService;
+use crate::store_service::reads::ReadAdmission;
+use crate::store_service::sample_times_service::SampleTimesService;
 use crate::{DataDir, IngesterConfig, IngesterError, NodeIdentity, SettingsRequest};
 use peers::{GrpcTransport, PeerAddresses, RaftService};
 
@@ -126,7 +126,7 @@ impl IngesterRole {
             shared_settings: Arc::clone(session.shared_settings()),
         };
         let control = ControlPlane::start(control, &host, addresses.clone()).await?;
-        crate::settings::report_shared(&config, &session);
+        crate::control_group::settings::report_shared(&config, &session);
         let chunks_dir = data.chunks_dir()?;
         let metrics = IngesterMetrics::new(context.metrics());
         let shards = Arc::new(HostedShards::new(config.build_reserve_bytes));
@@ -423,9 +423,14 @@ impl IngesterRole {
             };
             self.context.spawn("disk reserve", reserve.run(shutdown()));
         }
-        let settings = crate::settings::report(self.session.clone(), self.wanted.subscribe(), shutdown());
+        let settings =
+            crate::control_group::settings::report(self.session.clone(), self.wanted.subscribe(), shutdown());
         self.context.spawn("settings of the cluster", settings);
-        let limits = crate::settings::propose_limits(self.session.clone(), self.limits.clone(), shutdown());
+        let limits = crate::control_group::settings::propose_limits(
+            self.session.clone(),
+            self.limits.clone(),
+            shutdown(),
+        );
         self.context.spawn("limits of the cluster", limits);
     }
 

@@ -1,16 +1,20 @@
 //! The gRPC service by which queriers read the heads on this node, whether it leads their shards or follows.
 //!
 //! Every request takes the same steps:
-//! 1. `crate::reads` admits it for each shard that it names. If one shard refuses, the whole request fails, and the querier
+//! 1. `crate::store_service::reads` admits it for each shard that it names. If one shard refuses, the whole request fails, and the querier
 //!    reads the shards one by one.
-//! 2. The heads are read: `select` sends samples, `lists` labels, and `crate::evaluate` feeds a fragment of a query to the engine.
+//! 2. The heads are read: `select` sends samples, `lists` labels, and `crate::store_service::evaluate` feeds a fragment of a query to the engine.
 //!    `size` refuses large reads that were admitted as small, and `work` keeps the others off the async threads.
 //! 3. The response ends with how each head was read ([`Served`]), from which the querier learns of leaders and of stale reads.
 //!
 //! A streamed response begins after the first step. The querier turns to other replicas while a response has not begun, so a
 //! replica that lags is replaced, and one that works on a large query is waited for.
 
+pub(crate) mod digest_service;
+pub(crate) mod evaluate;
 mod lists;
+pub(crate) mod reads;
+pub(crate) mod sample_times_service;
 mod select;
 pub(crate) mod size;
 pub(crate) mod work;
@@ -41,13 +45,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+use self::evaluate::HeadsOfRequest;
 use self::lists::HeadListing;
+use self::reads::{HeadRead, ReadAdmission};
 use self::select::HeadSelect;
 use self::size::ReadSize;
 use self::work::{HeadTask, refuse_read, run_on_heads};
-use crate::evaluate::HeadsOfRequest;
 use crate::limits::series_use::SeriesUse;
-use crate::reads::{HeadRead, ReadAdmission};
 
 /// How many frames may wait for a slow reader.
 const FRAMES_MAX: usize = 4;

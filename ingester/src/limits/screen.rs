@@ -19,7 +19,7 @@ use storage::LIMIT_REFUSALS_MAX;
 use super::metrics::{LimitMetrics, LimitedValue};
 use super::room::{HeadsPressure, HeadsRoom};
 use super::series_use::{FULL_HEADS_REASON, declared_index_per_sample};
-use crate::settings::find_labels_limit;
+use crate::control_group::settings::find_labels_limit;
 use crate::shard::replica::ShardReplica;
 
 /// How much of a name a reason or a metric shows.

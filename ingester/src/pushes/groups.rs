@@ -58,7 +58,8 @@ impl PushedGroupsPort {
         let at_ms = push.at_ms;
         // A panic has been logged.
         let mut series = service::blocking(move || new_series(group, &known, at_ms)).await.ok()?;
-        let labels_bytes_max = crate::settings::find_labels_limit(&self.session, self.labels_bytes_max);
+        let labels_bytes_max =
+            crate::control_group::settings::find_labels_limit(&self.session, self.labels_bytes_max);
         // Without limits on the number of series, a push need not wait for a shard unless it is likely to be refused.
         series.retain(|labels| has_limits || labels.as_bytes().len() > labels_bytes_max);
         if series.is_empty() {

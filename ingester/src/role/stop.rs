@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::IngesterRole;
-use crate::peer_status::survey_replicas;
+use crate::membership::peer_status::survey_replicas;
 use crate::shipping::last_round;
 
 /// How long the others may take to be ready for the stop. Kubernetes gives a pod of the chart 300 seconds, a few of which pass

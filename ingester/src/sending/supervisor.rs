@@ -26,7 +26,7 @@ use super::metrics::{PositionLabel, ReceiverLabel};
 use super::sender::{ReceiverSender, RoundKind};
 use super::{ConfiguredReceivers, SendingMetrics, propose_change};
 use crate::IngesterError;
-use crate::peer_status::replicas_at;
+use crate::membership::peer_status::replicas_at;
 use crate::shard::HostedShards;
 use crate::shard::positions::PositionChange;
 use crate::shard::replica::ShardReplica;

@@ -33,13 +33,13 @@ use super::splitter::ShardSplitter;
 use super::{changes, proposer, snapshotter};
 use crate::bucket::ClusterBucket;
 use crate::health::ClusterHealth;
+use crate::health::unreadable::UnreadableReplicas;
 use crate::limits::limiter;
 use crate::limits::room::HeadsRoom;
 use crate::membership::GroupMembership;
 use crate::metrics::IngesterMetrics;
 use crate::sending::supervisor::ShardSending;
 use crate::sending::{ConfiguredReceivers, SendingMetrics};
-use crate::unreadable::UnreadableReplicas;
 use crate::{DataDir, shipping};
 use peers::PeerAddresses;
 

@@ -73,7 +73,7 @@ impl ShardSplitter {
     }
 
     async fn split_if_due(&self, state: &ControlState, memory: &mut SplitterMemory) {
-        let Some(rule) = crate::settings::find_growth_rule(&self.session) else { return };
+        let Some(rule) = crate::control_group::settings::find_growth_rule(&self.session) else { return };
         let shard = self.replica.shard;
         let head = self.replica.head();
         let now_ms = TimestampMs::now();

@@ -14,7 +14,7 @@ use tonic::Status;
 
 use super::collect_served;
 use super::work::{HeadTask, refuse_read, run_on_heads};
-use crate::reads::HeadRead;
+use crate::store_service::reads::HeadRead;
 
 /// The most entries of lists that are merged on an async thread.
 const INLINE_ENTRIES_MAX: usize = 2048;

@@ -14,7 +14,7 @@ use tonic::Status;
 
 use super::size::ReadSize;
 use super::work::{HEADS_IN_FLIGHT_MAX, HeadTask, refuse_read};
-use crate::reads::HeadRead;
+use crate::store_service::reads::HeadRead;
 
 /// How many bytes a frame gathers before it is sent.
 const FRAME_BYTES: usize = 1 << 20;

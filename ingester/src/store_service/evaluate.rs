@@ -13,7 +13,7 @@ use service::WorkLength;
 use storage::{MemoryReservation, QueryMemory, SelectRequest, SeriesSet, StorageError, WantedSamples};
 use tonic::Status;
 
-use crate::reads::HeadRead;
+use crate::store_service::reads::HeadRead;
 use crate::store_service::size::ReadSize;
 use crate::store_service::work::{HEADS_IN_FLIGHT_MAX, HeadTask};
 

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::stalls::{RecentSurveys, StoppedShards};
-use crate::peer_status::survey_replicas;
+use crate::membership::peer_status::survey_replicas;
 use crate::{IngesterConfig, IngesterError};
 
 /// How often the voters are counted.
