@@ -1,17 +1,23 @@
 //! The ruler: evaluates recording rules and writes their results back as series; evaluates alerting rules and sends alerts to
 //! Alertmanagers.
 //!
-//! Who owns what:
+//! Who owns what, and in which module or folder:
 //!
 //! ```text
-//! RulerRole
-//! ├─ AlertSenders              an AlertSender with its AlertQueue for each Alertmanager
-//! └─ GroupWorkers              the configured groups, and the WorkerPorts that their workers share
-//!    └─ GroupWorker            one task for each group: takes its lease, and follows its GroupSchedule
-//!       ├─ GroupCatchUp        makes up for missed evaluations
-//!       └─ GroupEvaluator      runs the rules, and writes their results
-//!          ├─ LiveQueriers     sends the queries
-//!          └─ GroupAlerts      an OwnedRule with the alerts of each alerting rule; GroupNotices sends them
+//! RulerRole                    role
+//! ├─ AlertSenders              senders    an AlertSender with its AlertQueue for each Alertmanager
+//! └─ GroupWorkers              groups     the configured groups, and the WorkerPorts that their workers share
+//!    └─ GroupWorker            worker     one task for each group: takes its lease, and follows its GroupSchedule
+//!       ├─ GroupCatchUp        catch_up   makes up for missed evaluations
+//!       └─ GroupEvaluator      group      runs the rules, and writes their results
+//!          ├─ LiveQueriers     query      sends the queries
+//!          └─ GroupAlerts      alerting   an OwnedRule with the alerts of each alerting rule; GroupNotices sends them
+//!
+//! Beside the groups:           definitions  reads rules from files, resources and the ruler API
+//!                              analysis     finds what their expressions read, and likely mistakes
+//!                              checks       notices rules that stall or fail, and input that is late or missing
+//!                              alarms       sends Norn's own alarms
+//!                              status       shows groups and alerts
 //! ```
 //!
 //! Stateless: rules come from files (`load`), `PrometheusRule`s and the ruler API (`uploads`), and may change at any time (`groups`); queries go to a
@@ -29,8 +35,7 @@
 //! A ruler *owns* the groups whose leases it has. Only an alert is ever *held*: it fires on because its input was missing.
 //! Begin reading at `worker`, and go on to `group` and `alerting`.
 //!
-//! Beside the groups, `checks` notices rules that stall or fail and gaps in the data (`gaps`), and `outage` sends Norn's alarms.
-//! `failed_recordings` finds the alerts whose recorded input is missing. What a gap means for an alert is decided in the crate `alerts`.
+//! `checks` finds gaps in the data, and the alerts whose recorded input is missing. The crate `alerts` decides what a gap means for an alert.
 //! [`RuleTester`] runs the same steps over samples in memory, for tests of rules. [`BackfillRule`] lends them to `norn backfill`.
 //!
 //! Invariants: nothing is written without a live membership that holds the lease; a rule whose query fails, or whose

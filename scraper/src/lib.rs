@@ -4,18 +4,22 @@
 //! discovered its job (`job_reports`), by a rendezvous hash of its `placement` within its zone. If a target is still
 //! scraped by nobody, an alarm is raised (`unscraped`).
 //!
-//! Who owns what:
+//! Who owns what, and in which module or folder:
 //!
 //! ```text
-//! Scraper
-//! ├─ TargetList             all discovered targets, published by the discovery worker
-//! ├─ LoopReconciler         a worker that starts and ends the loops
-//! │  └─ TargetLoop          one task for each owned target, with its TargetClient and SeriesCache
-//! ├─ StatusBoard            the TargetStatus of each owned target, for the gRPC services
-//! └─ ScraperShared          what all loops share
-//!    ├─ HeldScrapes         scrapes that wait until the membership is certain
-//!    ├─ WriteBuffer         a queue for each shard, in front of the ShardWriter
-//!    └─ RemoteReceivers     remote write to other systems
+//! Scraper                   role
+//! ├─ TargetList             target_list    all discovered targets, published by the worker in `discovery`
+//! ├─ LoopReconciler         reconciler     a worker that starts and ends the loops
+//! │  ├─ TargetOwners        ownership      which scraper has each target
+//! │  └─ TargetLoop          target_loop    one task for each owned target, with its TargetClient
+//! │     │                   collect        converts a response to samples
+//! │     │                   endings        ends the series that no loop writes any more
+//! │     └─ SeriesCache      series_cache   the series of earlier scrapes
+//! ├─ StatusBoard            status         the TargetStatus of each owned target, for the gRPC services
+//! └─ ScraperShared          role           what all loops share
+//!    ├─ HeldScrapes         held_scrapes   scrapes that wait until the membership is certain
+//!    ├─ WriteBuffer         write_buffer   a queue for each shard, in front of the ShardWriter
+//!    └─ RemoteReceivers                    remote write to other systems, from the crate `remote_write_client`
 //! ```
 //!
 //! Life cycle of a target:
