@@ -46,6 +46,8 @@ pub const SCRAPER_WAIT_MAX: Duration = Duration::from_secs(120);
 /// How long a group that has waited so may be without any result. The margin is for its first evaluation.
 pub const RULES_ALARM_DELAY_AFTER_WAIT: Duration = SCRAPER_WAIT_MAX.saturating_add(Duration::from_secs(20));
 const _: () = assert!(fits(&[RULES_ALARM_DELAY_AFTER_WAIT], ALARM_DELAY_MAX));
+/// How long the members may take to find the cause of an alarm again, as a new leader or the next ruler of a group must.
+pub const ALARM_CAUSE_FOUND_WITHIN_MS: i64 = 120_000;
 /// How long an alert keeps firing after its last ruler has vanished, in the built-in Alertmanager and in others.
 pub const UNRENEWED_ALERT_MS: i64 = 3_600_000;
 

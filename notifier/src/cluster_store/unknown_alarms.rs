@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 use alertmanager_state::PostedAlert;
 use alerts::Alarm;
 use model::{LabelSet, TimestampMs};
-
-/// How long the members may take to find a cause again. A known alarm outlasts its cause by the same time.
-const FIRST_REPORT_MS: i64 = 120_000;
+use session::timers::ALARM_CAUSE_FOUND_WITHIN_MS;
 
 /// The alarms that this process has not ruled out since it started.
 pub(super) struct UnknownAlarms {
@@ -26,7 +24,7 @@ impl UnknownAlarms {
     /// Drops the alarms about which all checks have decided. Returns whether there were any.
     pub(super) fn update(&mut self, is_undecided: impl Fn(Alarm) -> bool, now: TimestampMs) -> bool {
         let before = self.alarms.len();
-        if now - self.started_at >= FIRST_REPORT_MS {
+        if now - self.started_at >= ALARM_CAUSE_FOUND_WITHIN_MS {
             self.alarms.retain(|alarm| is_undecided(*alarm));
         }
         self.alarms.len() < before
@@ -48,13 +46,15 @@ mod tests {
     fn an_alarm_is_unknown_after_a_start_until_its_checks_have_decided() {
         let external_labels = BTreeMap::from([("cluster".to_owned(), "eu".to_owned())]);
         let mut unknown = UnknownAlarms::new(TimestampMs(0));
-        assert!(!unknown.update(|_| false, TimestampMs(FIRST_REPORT_MS - 1)));
-        assert!(unknown.update(|alarm| alarm == Alarm::RedundancyLost, TimestampMs(FIRST_REPORT_MS)));
+        assert!(!unknown.update(|_| false, TimestampMs(ALARM_CAUSE_FOUND_WITHIN_MS - 1)));
+        assert!(
+            unknown.update(|alarm| alarm == Alarm::RedundancyLost, TimestampMs(ALARM_CAUSE_FOUND_WITHIN_MS))
+        );
         let labels: Vec<String> =
             unknown.list_labels(&external_labels).iter().map(ToString::to_string).collect();
         assert_eq!(labels, [r#"{alertname="NornRedundancyLost", cluster="eu", severity="critical"}"#]);
-        assert!(unknown.update(|_| false, TimestampMs(FIRST_REPORT_MS + 1)));
-        assert!(!unknown.update(|_| true, TimestampMs(FIRST_REPORT_MS + 2)));
+        assert!(unknown.update(|_| false, TimestampMs(ALARM_CAUSE_FOUND_WITHIN_MS + 1)));
+        assert!(!unknown.update(|_| true, TimestampMs(ALARM_CAUSE_FOUND_WITHIN_MS + 2)));
         assert_eq!(unknown.list_labels(&external_labels), []);
     }
 }

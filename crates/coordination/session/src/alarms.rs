@@ -6,10 +6,10 @@ use std::time::Duration;
 use alerts::{Alarm, AlertNotice};
 use model::{LabelSet, TimestampMs};
 use proto::control::AlarmCause;
-use proto::timers::{ALARM_DELAY_MAX, LEASE, fits};
+use proto::timers::{ALARM_CAUSE_FOUND_WITHIN_MS, ALARM_DELAY_MAX, LEASE, fits};
 
-/// How long an alarm outlasts its last cause: a new leader, or the next ruler of a group, needs time to find the cause again.
-const HOLD_MS: i64 = 120_000;
+/// How long an alarm outlasts its last cause, so that it does not end while another member looks for that again.
+const HOLD_MS: i64 = ALARM_CAUSE_FOUND_WITHIN_MS;
 /// How long it outlasts an undecided cause. That is shorter, since routine work such as an upload is undecided for a moment too.
 const UNDECIDED_HOLD_MS: i64 = 30_000;
 /// Follows the description of an alarm whose cause nobody reports at present.
