@@ -155,6 +155,8 @@ mod tests {
     use std::collections::BTreeSet;
     use std::path::Path;
 
+    use server::manual::WebPage;
+
     use super::*;
 
     const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
@@ -185,7 +187,7 @@ mod tests {
     #[test]
     fn every_image_of_a_page_is_served() {
         for (page, _) in PAGES {
-            let html = MANUAL.render(page, "../").expect(page);
+            let html = MANUAL.render(page, "../", WebPage::Served).expect(page);
             assert!(!html.contains(" (docs/images/"), "add the images of {page} to IMAGES");
         }
     }
@@ -200,7 +202,7 @@ mod tests {
             ("operations/replace-a-node.md", "the-same-name-an-empty-disk"),
             ("operations/replace-a-node.md", "another-name-another-machine"),
         ] {
-            let html = MANUAL.render(page, "../").expect(page);
+            let html = MANUAL.render(page, "../", WebPage::Served).expect(page);
             assert!(html.contains(&format!("id=\"{anchor}\"")), "{page}#{anchor}");
         }
     }
@@ -208,7 +210,7 @@ mod tests {
     #[test]
     fn every_runbook_is_served_with_all_its_links() {
         for (page, _) in PAGES.iter().filter(|(page, _)| page.starts_with("runbooks/")) {
-            let html = MANUAL.render(page, "../").expect(page);
+            let html = MANUAL.render(page, "../", WebPage::Served).expect(page);
             assert!(!html.contains(" in the source)"), "{page} links to a file that the binary lacks");
         }
     }

@@ -61,6 +61,8 @@ await play({
     await page.getByRole('navigation').getByRole('link', { name: 'Glossary' }).click();
     await page.locator('[aria-current=page]', { hasText: 'Glossary' }).waitFor();
     await look('manual');
+    await page.getByRole('banner').getByRole('link', { name: 'Web page' }).click();
+    await page.waitForURL((url) => url.pathname === `${PREFIX}/query`);
   },
 
   async 'ask the manual'(page, look) {

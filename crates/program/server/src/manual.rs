@@ -33,6 +33,15 @@ pub struct Manual {
     pub images: &'static [(&'static str, &'static [u8])],
 }
 
+/// Whether the process that serves the manual also serves the web page. Only queriers do.
+#[derive(Clone, Copy, Debug)]
+pub enum WebPage {
+    /// Each page of the manual links to it.
+    Served,
+    /// A link to it would lead to a 404.
+    Absent,
+}
+
 impl Manual {
     fn find_page(self, page: &str) -> Option<&'static str> {
         let page = present_path(page);

@@ -128,7 +128,7 @@ async fn serve(mut settings: ProcessSettings, manual: Manual) -> Result<(), Fata
     let scraper = built.reloaded.scraper.clone();
     let (reloader, reload_route) = reload::prepare(&settings, std::mem::take(&mut built.reloaded), &context);
     context.spawn("configuration", reloader.run(hangups, context.shutdown()));
-    let routes = service::http::base_routes(&context).merge(reload_route).merge(manual.routes());
+    let routes = service::http::base_routes(&context).merge(reload_route).merge(manual.routes(&built.http));
     let routes = routes.merge(std::mem::take(&mut built.http));
     let router = router(routes, &guard, &settings);
     context.spawn("http server", service::http::serve(&context, http, router, site));

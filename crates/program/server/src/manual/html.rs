@@ -4,17 +4,23 @@ use pulldown_cmark::html::push_html;
 use pulldown_cmark::{Event, Tag, TagEnd};
 
 use super::markdown::{parse, title};
-use super::{CONTENTS, Manual, present_path};
+use super::{CONTENTS, Manual, WebPage, present_path};
 
 const TEMPLATE: &str = include_str!("page.html");
+const WEB_PAGE_LINK: &str = r#"<a id="web-page-link" href="{root}query">Web page</a>"#;
 
 impl Manual {
     /// Returns a page as HTML. `root` leads from the page's URL to the server's.
-    pub fn render(self, page: &str, root: &str) -> Option<String> {
+    pub fn render(self, page: &str, root: &str, web_page: WebPage) -> Option<String> {
         let page = present_path(page);
         let markdown = self.find_page(page)?;
+        let web_page_link = match web_page {
+            WebPage::Served => WEB_PAGE_LINK,
+            WebPage::Absent => "",
+        };
         // The body comes last, since a page may have a placeholder's name in its text.
         let frame = TEMPLATE
+            .replace("{web_page_link}", web_page_link)
             .replace("{root}", root)
             .replace("{title}", &escape(&title(markdown)))
             .replace("{navigation}", &self.render_navigation(page, root));
@@ -130,7 +136,7 @@ mod tests {
     };
 
     fn check_runbook(parts: &[&str]) {
-        let html = MANUAL.render("runbooks/Full.md", "../").expect("it is listed");
+        let html = MANUAL.render("runbooks/Full.md", "../", WebPage::Served).expect("it is listed");
         for part in parts {
             assert!(html.contains(part), "{part} is not in {html}");
         }
@@ -151,7 +157,14 @@ mod tests {
             r#"<a href="../docs/SUMMARY.md#runbooks">h</a>"#,
             "<code>{root}</code>",
         ]);
-        assert_eq!(MANUAL.render("../Cargo.toml", "../"), None);
+        assert_eq!(MANUAL.render("../Cargo.toml", "../", WebPage::Served), None);
+    }
+
+    #[test]
+    fn a_page_links_to_the_web_page_only_where_that_is_served() {
+        check_runbook(&[r#"href="../query">Web page</a>"#]);
+        let html = MANUAL.render("limits.md", "../", WebPage::Absent).expect("it is listed");
+        assert!(!html.contains("Web page") && !html.contains("web_page_link"), "{html}");
     }
 
     #[test]

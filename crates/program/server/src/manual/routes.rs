@@ -9,7 +9,7 @@ use axum::response::{Html, IntoResponse as _, Redirect, Response};
 use route_table::{Access, Endpoint, RouteTable, get};
 use tokio::sync::OnceCell;
 
-use super::{CONTENTS, Manual};
+use super::{CONTENTS, Manual, WebPage};
 
 const NOT_FOUND: (StatusCode, &str) = (StatusCode::NOT_FOUND, "the manual has no such page\n");
 /// A page loads nothing from elsewhere, and runs no script that is written in it.
@@ -20,15 +20,20 @@ const SECTIONS_CACHING: &str = "private, max-age=300";
 
 struct ServedManual {
     manual: Manual,
+    web_page: WebPage,
     /// Is filled by the first search, since most processes never get one.
     sections_json: OnceCell<Bytes>,
 }
 
 impl Manual {
     /// Returns the routes below `/docs`, and the one that `runbook_url` points to.
-    pub(crate) fn routes(self) -> RouteTable {
+    ///
+    /// The pages link to the web page if that is among `role_routes`.
+    pub(crate) fn routes(self, role_routes: &RouteTable) -> RouteTable {
+        let has_web_page = role_routes.routes().iter().any(|route| ui::PAGES.contains(&route.endpoint.path));
+        let web_page = if has_web_page { WebPage::Served } else { WebPage::Absent };
         RouteTable::with_state(
-            Arc::new(ServedManual { manual: self, sections_json: OnceCell::new() }),
+            Arc::new(ServedManual { manual: self, web_page, sections_json: OnceCell::new() }),
             [
                 Endpoint::new(Access::Read, "/runbooks/{file}", "Show the runbook of an alert")
                     .serve(get(serve_runbook)),
@@ -51,7 +56,7 @@ async fn serve_runbook(
     let vary = [(header::VARY, "Accept")];
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
     if accepted.is_some_and(|types| types.contains("text/html")) {
-        return (vary, respond_with_page(served.manual, &page, "../")).into_response();
+        return (vary, respond_with_page(&served, &page, "../")).into_response();
     }
     match served.manual.find_page(&page) {
         Some(markdown) => (vary, markdown.replace("](../", "](../docs/")).into_response(),
@@ -84,12 +89,12 @@ async fn serve_file(
     match path.as_str() {
         "manual.js" | "LICENSES.txt" => ui::file(&path, &headers),
         "sections.json" => respond_with_sections(&served).await,
-        page => respond_with_page(served.manual, page, &"../".repeat(page.split('/').count())),
+        page => respond_with_page(&served, page, &"../".repeat(page.split('/').count())),
     }
 }
 
-fn respond_with_page(manual: Manual, page: &str, root: &str) -> Response {
-    match manual.render(page, root) {
+fn respond_with_page(served: &ServedManual, page: &str, root: &str) -> Response {
+    match served.manual.render(page, root, served.web_page) {
         Some(html) => ([(header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY)], Html(html)).into_response(),
         None => NOT_FOUND.into_response(),
     }
