@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use access::Caller;
 use api::{
-    AlertList, ApiError, Completeness, Queries, QueryAdmission, TargetFilter, Targets, ViewSource as _,
+    AlertList, ApiError, Completeness, Queries, QueryAdmission, QueryClass, TargetFilter, Targets,
+    ViewSource as _,
 };
 use bytes::Bytes;
 use futures::stream::{self, StreamExt as _};
@@ -35,7 +36,7 @@ use service::WorkLength;
 use storage::{
     DataMark, LabelRequest, Queryable, ResolutionRange, SelectRequest, StorageError, WantedSamples, WorkPool,
 };
-use tokio::sync::Notify;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -190,7 +191,7 @@ impl ClustersService {
     async fn read_for_query<T, F: Future<Output = Result<T, StorageError>>>(
         &self,
         scope: Option<Scope>,
-        large_notice: Arc<Notify>,
+        class: watch::Sender<QueryClass>,
         run: impl Fn(Arc<FanOut>, Engine) -> F,
     ) -> Result<T, Status> {
         let mut scope = scope.ok_or_else(|| missing("its clusters"))?;
@@ -204,7 +205,7 @@ impl ClustersService {
             self.attempt(&scope, admission, move |view| run(view, engine))
         };
         self.queries
-            .run_for_others(completeness(&scope), timeout(&scope), query, large_notice, attempt)
+            .run_for_others(completeness(&scope), timeout(&scope), query, class, attempt)
             .await
             .map_err(|error| refused(&error))
     }
@@ -212,7 +213,7 @@ impl ClustersService {
     async fn selected_parts(
         self,
         request: WireSelectRequest,
-        large_notice: Arc<Notify>,
+        class: watch::Sender<QueryClass>,
     ) -> Result<ResponseStream<SelectPart>, Status> {
         let WireSelectRequest { scope, select } = request;
         let request = select_request(&select.ok_or_else(|| missing("what to select"))?).await?;
@@ -221,14 +222,14 @@ impl ClustersService {
             let request = &request;
             async move { view.select_parts(request, &engine.query_memory()).await }
         };
-        let set = self.read_for_query(scope, large_notice, run).await?;
+        let set = self.read_for_query(scope, class, run).await?;
         Ok(stream::iter(parts(set)).map(Ok).boxed())
     }
 
     async fn evaluated_parts(
         self,
         request: EvaluateRequest,
-        large_notice: Arc<Notify>,
+        class: watch::Sender<QueryClass>,
     ) -> Result<ResponseStream<EvaluatePart>, Status> {
         let EvaluateRequest { scope, fragment } = request;
         let observer = self.queries.usage_observer(&Caller::UNRESTRICTED, READER);
@@ -238,13 +239,13 @@ impl ClustersService {
             let fragment = &fragment;
             async move { engine.evaluate_fragment(view, fragment).await.map_err(QueryError::into_storage_error) }
         };
-        let frames = self.read_for_query(scope, large_notice, run).await?.unwrap_or_default();
+        let frames = self.read_for_query(scope, class, run).await?.unwrap_or_default();
         let part = async |frame: Bytes| {
             let size = WorkLength::short_if(frame.len() <= INLINE_PACK_BYTES_MAX);
             let packed = size.run_in(WorkPool::People, move || pack_bytes(&frame)).await;
             let packed = packed
                 .map_err(|error| status(ErrorKind::Internal, format!("compression failed: {error}")))?;
-            Ok(EvaluatePart { frame: Some(packed), is_large: false })
+            Ok(EvaluatePart { frame: Some(packed), ..EvaluatePart::default() })
         };
         Ok(stream::iter(frames).map(part).buffered(PACKS_IN_FLIGHT_MAX).boxed())
     }
@@ -302,6 +303,7 @@ fn parts(set: PartSet) -> impl Iterator<Item = SelectPart> {
     let first = SelectPart {
         frame: None,
         is_large: false,
+        reads_blocks: false,
         warnings,
         resolution_ms: coarse.map_or(0, |coarse| coarse.resolution_ms),
         coarse_until_ms: coarse.map_or(0, |coarse| coarse.until_ms.0),
@@ -370,11 +372,15 @@ impl ClustersApi for ClustersService {
     ) -> Result<Response<Self::SelectStream>, Status> {
         let request = request.into_inner();
         let is_wanted = request.scope.as_ref().is_some_and(|scope| scope.wants_heartbeats);
-        let large_notice = Arc::new(Notify::new());
-        let parts = self.clone().selected_parts(request, Arc::clone(&large_notice)).boxed();
-        let heartbeat = |is_large| SelectPart { is_large, ..SelectPart::default() };
+        let (class, classes) = watch::channel(QueryClass::default());
+        let parts = self.clone().selected_parts(request, class).boxed();
+        let heartbeat = |QueryClass { is_large, reads_blocks }| SelectPart {
+            is_large,
+            reads_blocks,
+            ..SelectPart::default()
+        };
         Ok(Response::new(if is_wanted {
-            with_heartbeats(parts, large_notice, heartbeat).await?
+            with_heartbeats(parts, classes, heartbeat).await?
         } else {
             parts.await?
         }))
@@ -386,11 +392,12 @@ impl ClustersApi for ClustersService {
     ) -> Result<Response<Self::EvaluateStream>, Status> {
         let request = request.into_inner();
         let is_wanted = request.scope.as_ref().is_some_and(|scope| scope.wants_heartbeats);
-        let large_notice = Arc::new(Notify::new());
-        let parts = self.clone().evaluated_parts(request, Arc::clone(&large_notice)).boxed();
-        let heartbeat = |is_large| EvaluatePart { frame: None, is_large };
+        let (class, classes) = watch::channel(QueryClass::default());
+        let parts = self.clone().evaluated_parts(request, class).boxed();
+        let heartbeat =
+            |QueryClass { is_large, reads_blocks }| EvaluatePart { frame: None, is_large, reads_blocks };
         Ok(Response::new(if is_wanted {
-            with_heartbeats(parts, large_notice, heartbeat).await?
+            with_heartbeats(parts, classes, heartbeat).await?
         } else {
             parts.await?
         }))

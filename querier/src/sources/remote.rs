@@ -8,7 +8,7 @@ use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use api::{Completeness, OtherCluster, ReadCluster, RemoteSource};
+use api::{Completeness, OtherCluster, QueryClass, ReadCluster, RemoteSource};
 use cluster::RELEASE;
 use futures::future::BoxFuture;
 use model::labels::quote;
@@ -371,9 +371,9 @@ impl RemoteQuerier {
         Err(error)
     }
 
-    /// Moves the query to the lane of large ones, after the entry has said that it is one.
-    fn note_large(&self) -> Result<(), CallError> {
-        self.options.admission.before_large_read().map_err(CallError::Local)
+    /// Moves the query to the lane of the class that a heartbeat has named.
+    fn adopt_class(&self, class: QueryClass) -> Result<(), CallError> {
+        self.options.admission.adopt_class(class).map_err(CallError::Local)
     }
 
     /// Asks what has changed; `None` if the entry is missing. It waits as long as a read would.
@@ -431,9 +431,7 @@ impl RemoteQuerier {
         // Without heartbeats, the first part arrives only after the whole select has finished.
         let mut next = parts.message().await?;
         while let Some(part) = next {
-            if part.is_large {
-                self.note_large()?;
-            }
+            self.adopt_class(QueryClass { is_large: part.is_large, reads_blocks: part.reads_blocks })?;
             set.warnings.extend(part.warnings.iter().map(|warning| self.named(warning)));
             if part.resolution_ms > 0 {
                 set.coarse =

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use api::QueryLimits;
 use config::norn::{ClusterAddress, NornConfig, RemoteCluster};
+use model::BlockId;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinHandle;
 
-use crate::tests::support::TestCluster;
 use crate::tests::support::peer::{PeerPart, TestPeer};
+use crate::tests::support::{TestCluster, block};
 use crate::{GlobalQueries, QuerierConfig, QuerierMode};
 
 const PANEL: &str = "query?query=sum(up)&time=110&partial_response=true";
@@ -89,6 +90,25 @@ async fn a_small_panel_does_not_wait_behind_a_large_one() {
     for querier in [&*fleet.hub, &fleet.eu] {
         let (_, small) = querier.fetch(PANEL).await;
         assert!(is_whole(&small) && !large.is_finished(), "{small}");
+    }
+}
+
+#[tokio::test]
+async fn a_recent_panel_does_not_wait_behind_one_that_reads_blocks() {
+    let fleet = TestFleet::start().await;
+    let gateway = Arc::new(TestPeer::default());
+    gateway.blocks.lock().insert(BlockId(1).to_string(), PeerPart::default());
+    let (sender, mut events) = unbounded_channel();
+    *gateway.endless.lock() = Some(sender);
+    fleet.eu.add_gateway("gateway-0", &gateway);
+    fleet.eu.control.apply(block(1, 1, 0, 100_000));
+    fleet.eu.settle().await;
+    let hub = Arc::clone(&fleet.hub);
+    let past = tokio::spawn(async move { hub.fetch("query?query=sum(up)&time=50").await });
+    assert_eq!(events.recv().await, Some("begun"));
+    for querier in [&*fleet.hub, &fleet.eu] {
+        let (_, recent) = querier.fetch("query?query=sum(last_over_time(up[5s]))&time=110").await;
+        assert!(is_whole(&recent) && !past.is_finished(), "{recent}");
     }
 }
 

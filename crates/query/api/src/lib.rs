@@ -62,7 +62,9 @@ pub use error::ApiError;
 pub use external::External;
 pub use openapi::with_openapi;
 pub use origin::{AskedQuery, QueryOrigin, RequestOrigin};
-pub use queries::{ActiveQuery, BlockList, Queries, QueryAdmission, QueryContext, QueryPorts, RemoteSource};
+pub use queries::{
+    ActiveQuery, BlockList, Queries, QueryAdmission, QueryClass, QueryContext, QueryPorts, RemoteSource,
+};
 pub use query_api::QueryApi;
 pub use routes::query_routes;
 pub use sources::{

@@ -33,13 +33,13 @@ use model::TimestampMs;
 use parking_lot::Mutex;
 use promql::{Engine, QueryControl, QueryOptions, QueryResult};
 use storage::{QueryMemory, Queryable, ReaderClass};
-use tokio::sync::Notify;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field, info_span};
 use usage::UsageLog;
 
 pub use self::blocked::BlockList;
-pub use self::context::{QueryAdmission, QueryContext};
+pub use self::context::{QueryAdmission, QueryClass, QueryContext};
 use self::gate::QueryGate;
 pub use self::gate::RemoteSource;
 use self::scoped::ScopedView;
@@ -399,7 +399,7 @@ impl Queries {
     }
 
     /// Runs a part of another cluster's query as [`Queries::read_for_others`] does, and admits and lists it like a query of this
-    /// cluster. `read` counts its samples in the handle that it gets. `large_notice` is notified when the query turns out large.
+    /// cluster. `read` counts its samples in the handle that it gets. `class` gets the query's class whenever that changes.
     ///
     /// # Errors
     /// Fails like [`Queries::read_own`].
@@ -408,7 +408,7 @@ impl Queries {
         completeness: Completeness,
         timeout: Option<Duration>,
         query: AskedQuery,
-        large_notice: Arc<Notify>,
+        class: watch::Sender<QueryClass>,
         read: impl Fn(QueryAdmission, QueryControl) -> F,
     ) -> Result<T, ApiError> {
         let scope = ReadScope::new(&Caller::UNRESTRICTED, completeness);
@@ -417,7 +417,7 @@ impl Queries {
         let gate = if query.may_queue { &self.gate } else { &self.alert_gate };
         let mut context =
             QueryContext::new(gate, scope, Some(query), tracked.began, self.limit_timeout(timeout));
-        context.notify_when_large(large_notice);
+        context.report_class_to(class);
         let outcome = loop {
             if let Err(refusal) = self.wait_for_permit(&mut tracked, &context).await {
                 break Err(refusal);

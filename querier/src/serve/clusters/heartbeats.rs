@@ -1,14 +1,14 @@
 //! Heartbeats of a read that takes long. A proxy answers pings itself, so only the read's own stream can show that its server lives.
 //!
-//! A heartbeat also tells the caller at once when its query has turned out large, so that it frees the permit of a small one.
+//! A heartbeat also tells the caller at once when its query's class has changed, so that it frees the permit of the former one.
 
 use std::future::ready;
-use std::sync::Arc;
 use std::time::Duration;
 
+use api::QueryClass;
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt as _};
-use tokio::sync::Notify;
+use tokio::sync::watch;
 use tonic::Status;
 use tracing::Instrument as _;
 
@@ -21,29 +21,27 @@ type ReadOutcome<T> = Result<ResponseStream<T>, Status>;
 
 /// What is sent next.
 enum ReadProgress<T> {
-    Heartbeat { is_large: bool },
+    Heartbeat(QueryClass),
     Ended(ReadOutcome<T>),
 }
 
-/// Returns the parts of a response, after a heartbeat for each interval in which they were not ready, and one for each notice.
-/// `heartbeat` makes an empty part, which says whether the query is large.
+/// Returns the parts of a response, after a heartbeat for each interval in which they were not ready, and one for each new class.
+/// `heartbeat` makes an empty part that has a class.
 pub(super) async fn with_heartbeats<T: Send + 'static>(
     mut parts: BoxFuture<'static, ReadOutcome<T>>,
-    large_notice: Arc<Notify>,
-    heartbeat: fn(bool) -> T,
+    mut classes: watch::Receiver<QueryClass>,
+    heartbeat: fn(QueryClass) -> T,
 ) -> ReadOutcome<T> {
-    let first = match wait_for_progress(&mut parts, &large_notice).await {
+    let first = match wait_for_progress(&mut parts, &mut classes).await {
         ReadProgress::Ended(outcome) => return outcome,
-        ReadProgress::Heartbeat { is_large } => only(Ok(heartbeat(is_large))),
+        ReadProgress::Heartbeat(class) => only(Ok(heartbeat(class))),
     };
-    let later = stream::unfold(Some((parts.in_current_span(), large_notice)), move |read| async move {
-        let (mut parts, large_notice) = read?;
-        Some(match wait_for_progress(&mut parts, &large_notice).await {
+    let later = stream::unfold(Some((parts.in_current_span(), classes)), move |read| async move {
+        let (mut parts, mut classes) = read?;
+        Some(match wait_for_progress(&mut parts, &mut classes).await {
             ReadProgress::Ended(Ok(parts)) => (parts, None),
             ReadProgress::Ended(Err(status)) => (only(Err(status)), None),
-            ReadProgress::Heartbeat { is_large } => {
-                (only(Ok(heartbeat(is_large))), Some((parts, large_notice)))
-            }
+            ReadProgress::Heartbeat(class) => (only(Ok(heartbeat(class))), Some((parts, classes))),
         })
     });
     Ok(first.chain(later.flatten()).boxed())
@@ -51,14 +49,15 @@ pub(super) async fn with_heartbeats<T: Send + 'static>(
 
 async fn wait_for_progress<T>(
     parts: impl Future<Output = ReadOutcome<T>>,
-    large_notice: &Notify,
+    classes: &mut watch::Receiver<QueryClass>,
 ) -> ReadProgress<T> {
     tokio::select! {
         biased;
-        outcome = parts => ReadProgress::Ended(outcome),
-        () = large_notice.notified() => ReadProgress::Heartbeat { is_large: true },
-        () = tokio::time::sleep(HEARTBEAT_INTERVAL) => ReadProgress::Heartbeat { is_large: false },
+        outcome = parts => return ReadProgress::Ended(outcome),
+        Ok(()) = classes.changed() => {}
+        () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {}
     }
+    ReadProgress::Heartbeat(*classes.borrow_and_update())
 }
 
 fn only<T: Send + 'static>(part: Result<T, Status>) -> ResponseStream<T> {
@@ -78,20 +77,21 @@ mod tests {
             (2500, false, Some(7), &[Some(0), Some(0), Some(7)]),
             (1500, false, None, &[Some(0), None]),
             (500, true, Some(7), &[Some(1), Some(7)]),
-            (3000, true, Some(7), &[Some(0), Some(1), Some(0), Some(7)]),
+            (3000, true, Some(7), &[Some(0), Some(1), Some(1), Some(7)]),
         ] {
-            let notice = Arc::new(Notify::new());
-            let own_notice = Arc::clone(&notice);
+            let (class, classes) = watch::channel(QueryClass::default());
             let parts = async move {
                 tokio::time::sleep(Duration::from_millis(took_ms / 2)).await;
                 if is_large {
-                    own_notice.notify_one();
+                    class.send_modify(|class| class.is_large = true);
                 }
                 tokio::time::sleep(Duration::from_millis(took_ms / 2)).await;
                 let part: u8 = outcome.ok_or_else(|| Status::internal("it failed"))?;
                 Ok(only(Ok(part)))
             };
-            let sent = with_heartbeats(parts.boxed(), notice, u8::from).await.expect("it begins");
+            let sent = with_heartbeats(parts.boxed(), classes, |class| u8::from(class.is_large))
+                .await
+                .expect("it begins");
             assert_eq!(sent.map(Result::ok).collect::<Vec<_>>().await, expected);
         }
     }

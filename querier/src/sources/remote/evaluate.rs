@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use api::QueryClass;
 use api::RemoteSource;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -66,10 +67,8 @@ impl RemoteQuerier {
         let mut received = 0;
         // Without heartbeats, the first part arrives only after the whole evaluation has finished.
         let mut next = parts.message().await.map_err(own_error)?;
-        while let Some(EvaluatePart { frame: None, is_large }) = next {
-            if is_large {
-                self.note_large()?;
-            }
+        while let Some(EvaluatePart { frame: None, is_large, reads_blocks }) = next {
+            self.adopt_class(QueryClass { is_large, reads_blocks })?;
             next = in_time(parts.message()).await.map_err(own_error)?;
         }
         while let Some(EvaluatePart { frame, .. }) = next {

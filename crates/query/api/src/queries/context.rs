@@ -16,7 +16,7 @@ use model::ErrorKind;
 use parking_lot::Mutex;
 use promql::BypassObserver;
 use storage::{MemoryError, ReaderClass, StorageError};
-use tokio::sync::{Notify, SetOnce};
+use tokio::sync::{SetOnce, watch};
 use tokio::time::Instant;
 
 use super::fair_semaphore::QueueOptions;
@@ -51,6 +51,15 @@ pub struct QueryContext {
 #[derive(Clone)]
 pub struct QueryAdmission(Option<Arc<QueryPermit>>);
 
+/// What a query has turned out to be. A cluster tells its hub, so that both keep the same queries apart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueryClass {
+    /// Whether it has matched many series, or lacked memory.
+    pub is_large: bool,
+    /// Whether it needs gateways, of this cluster or of one that it reads.
+    pub reads_blocks: bool,
+}
+
 struct QueryPermit {
     gate: Arc<QueryGate>,
     options: QueueOptions,
@@ -60,8 +69,8 @@ struct QueryPermit {
     state: Mutex<PermitState>,
     /// Set once it is known that the result cache will not keep the query's result.
     uncached: SetOnce<()>,
-    /// Notified when the query turns out large, if it is a part of another cluster's query.
-    large_notice: OnceLock<Arc<Notify>>,
+    /// Set if the query is a part of another cluster's query.
+    class: OnceLock<watch::Sender<QueryClass>>,
 }
 
 #[derive(Default)]
@@ -89,14 +98,14 @@ impl QueryContext {
             query,
             state: Mutex::default(),
             uncached: SetOnce::new(),
-            large_notice: OnceLock::new(),
+            class: OnceLock::new(),
         });
         Self { scope, timeout, permit, outdated_views: 0, shortages: 0, lone_shortages: None }
     }
 
-    /// Has `notice` notified when the query turns out large.
-    pub(super) fn notify_when_large(&self, notice: Arc<Notify>) {
-        self.permit.large_notice.get_or_init(|| notice);
+    /// Sends the query's class whenever that changes.
+    pub(super) fn report_class_to(&self, class: watch::Sender<QueryClass>) {
+        self.permit.class.get_or_init(|| class);
     }
 
     /// Returns the caller, and what it asks to read.
@@ -194,8 +203,14 @@ impl QueryContext {
 
 impl QueryPermit {
     fn announce_large(&self) {
-        if let Some(notice) = self.large_notice.get() {
-            notice.notify_one();
+        if let Some(class) = self.class.get() {
+            class.send_if_modified(|class| !std::mem::replace(&mut class.is_large, true));
+        }
+    }
+
+    fn announce_blocks(&self) {
+        if let Some(class) = self.class.get() {
+            class.send_if_modified(|class| !std::mem::replace(&mut class.reads_blocks, true));
         }
     }
 }
@@ -250,7 +265,7 @@ impl QueryAdmission {
         (self.query()?.may_queue && !is_admitted_as_large).then_some(SMALL_SERIES_MAX)
     }
 
-    /// Moves the query to the lane of large ones. Call it when a leader or another cluster has found a request large.
+    /// Moves the query to the lane of large ones. Call it when a leader has found a request large.
     ///
     /// # Errors
     /// As [`Self::before_remote_read`].
@@ -263,6 +278,21 @@ impl QueryAdmission {
         }
         // The engine would answer an exceeded limit with shorter slices.
         Err(StorageError::new(ErrorKind::Cancelled, "too many large queries run"))
+    }
+
+    /// Moves the query to the lane of the class that another cluster has found for its part.
+    ///
+    /// # Errors
+    /// As [`Self::before_remote_read`].
+    pub fn adopt_class(&self, class: QueryClass) -> Result<(), StorageError> {
+        // Large comes first, or the query could queue among small ones that read blocks.
+        if class.is_large {
+            self.before_large_read()?;
+        }
+        if class.reads_blocks {
+            self.before_remote_read(RemoteSource::Gateways)?;
+        }
+        Ok(())
     }
 
     /// Moves the query if `change` has changed its lane. Returns whether it still has a permit.
@@ -280,6 +310,9 @@ impl QueryAdmission {
     /// # Errors
     /// When that lane is full. The query then has no permit: its attempt is discarded, and it queues in that lane.
     pub fn before_remote_read(&self, source: RemoteSource<'_>) -> Result<(), StorageError> {
+        if let (Some(permit), RemoteSource::Gateways) = (&self.0, source) {
+            permit.announce_blocks();
+        }
         if self.try_move(|lane| lane.add(source)) {
             return Ok(());
         }

@@ -31,7 +31,7 @@ const FULL_LANES_MAX: usize = 4;
 /// What a query may wait for, besides the cluster's ingesters.
 #[derive(Clone, Copy, Debug, Hash)]
 pub enum RemoteSource<'a> {
-    /// The cluster's gateways, and so its bucket.
+    /// Gateways, and so a bucket: those of this cluster, or of another one that the query reads.
     Gateways,
     /// Samples or results of the other cluster with this name.
     Cluster(&'a str),
