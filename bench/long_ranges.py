@@ -3,12 +3,13 @@
 
     bench/long_ranges.py DIR --peers PEERS --before OTHER-NORN
     bench/long_ranges.py DIR --peers PEERS --before OTHER-NORN --containers 10000 --counters 10000 --life-hours 6
+    bench/long_ranges.py DIR --peers PEERS --before OTHER-NORN --retention-days 90    # blocks of a day
 
 It loads the systems that DIR does not have yet, and then measures. DIR keeps the size of its history, so later runs need not repeat
 those flags. To load a system again, remove its subdirectory. A count of 0 leaves out a metric and its queries.
 
-The exit status is 1 if this build refuses a query, or if its answers are not those of the other build. bench/METHODS.md has the
-method. It needs rustc, and the packages of bench/requirements.txt.
+The exit status is 1 if this build refuses a query, if its answers are not those of the other build, or if a process passes the
+chart's memory limit. bench/METHODS.md has the method. It needs rustc, and the packages of bench/requirements.txt.
 """
 
 import argparse
@@ -33,9 +34,10 @@ from harness.processes import Lab
 from harness.slow_bucket import SlowBucket, count_round_trips
 from harness.systems import System
 from workload import measure
+from workload.chart import read_memory_limits, report_memory
 from workload.history import SHARDS, History, Shape, load_cluster, load_victoria
 from workload.store import BEFORE
-from workload.suites import DAY, Query
+from workload.suites import DAY, HOUR, Query
 
 NORN = "cluster"
 EARLIER = NORN + BEFORE
@@ -43,8 +45,8 @@ VICTORIA = "victoria"
 NAMES = [VICTORIA, EARLIER, NORN]
 # Each system keeps its ports, since a stored cluster first looks for its members at their last addresses.
 PORTS_PER_SYSTEM = 30
-# With a shorter retention, the compactor makes no fortnights.
-RETENTION = "1y"
+# The history may have begun this long ago.
+RETENTION_DAYS_MIN = 50
 # As for VictoriaMetrics. By default a selector may have a million, and 10,000 containers that live six hours have more in a month.
 SERIES_LIMIT = "--query.max-series=2000000"
 # With fewer series, a shard may have none.
@@ -62,7 +64,26 @@ WEEK_STEP = 600
 MONTH_STEP = 1800
 
 
-def list_queries(shape: Shape) -> list[Query]:
+def list_narrow_queries(shape: Shape, pod: str) -> list[Query]:
+    """Each reads other series or times, so that none finds the pages of an earlier one in a cache."""
+    requests = f'sum by (code) (rate(http_requests_total{{job="app-1"}}[{MONTH_STEP + shape.interval_seconds}s]))'
+    errors, every = (f'sum(rate(http_requests_total{{job="app-5"{code}}}[4d]))' for code in (',code="500"', ""))
+    by_count = [
+        (shape.counters, Query("one service's requests over 30 days", requests, 30 * DAY, MONTH_STEP)),
+        (shape.counters, Query("one service's burn rate over 25 days", f"{errors} / {every}", 25 * DAY, MONTH_STEP)),
+        (shape.containers, Query("one pod's memory over 30 days", f'{MEMORY}{{pod="{pod}"}}', 30 * DAY, MONTH_STEP)),
+        (shape.containers, Query("all memory, an hour of a past day", f"sum by (namespace) ({MEMORY} offset 10d)", HOUR)),
+    ]
+    return [query for count, query in by_count if count]
+
+
+def find_pod(system: System, end: int) -> str:
+    """Returns a pod that runs at the end of the history."""
+    found = system.ask("query", query=f'{MEMORY}{{container="app-1"}}', time=end)["result"]
+    return min((str(series["metric"]["pod"]) for series in found), default="")
+
+
+def list_wide_queries(shape: Shape) -> list[Query]:
     rates = f"rate(http_request_duration_seconds_bucket[{WEEK_STEP + shape.interval_seconds}s])"
     by_count = [
         (shape.counters, "availability over 30 days", "sum by (code) (increase(http_requests_total[30d]))", 0),
@@ -76,7 +97,7 @@ def list_queries(shape: Shape) -> list[Query]:
 
 def list_cold_queries(shape: Shape) -> list[Query]:
     graph = f"sum by (code) (rate(http_requests_total[{MONTH_STEP + shape.interval_seconds}s]))"
-    return [Query("a graph over 30 days", graph, 30 * DAY, MONTH_STEP), list_queries(shape)[0]] if shape.counters else []
+    return [Query("a graph over 30 days", graph, 30 * DAY, MONTH_STEP), list_wide_queries(shape)[0]] if shape.counters else []
 
 
 @dataclasses.dataclass
@@ -100,8 +121,10 @@ def start(stack: ExitStack, history: History, name: str, args: argparse.Namespac
         system = systems.victoria(lab, args.peers)
     else:
         norn = args.norn if name == NORN else args.before
-        sections = {"cluster": {"shards": SHARDS, "replicas": 1}, "storage": {"retention_time": RETENTION}}
+        retention = f"{history.shape.retention_days}d"
+        sections = {"cluster": {"shards": SHARDS, "replicas": 1}, "storage": {"retention_time": retention}}
         system = LocalCluster(lab, norn, name=name, ingesters=SHARDS, **sections)
+        system.memory_limits = read_memory_limits()
         system.boot()
     system.wait_seconds_max = WAIT_SECONDS_MAX
     return system
@@ -117,6 +140,8 @@ def load(history: History, name: str, args: argparse.Namespace) -> dict[str, flo
         with ExitStack() as stack:
             system = start(stack, history, name, args)
             figures = load_cluster(history, system) if isinstance(system, LocalCluster) else load_victoria(history, system)
+        if max(system.list_peak_percents().values(), default=0) > 100:
+            sys.exit(f"{name} passed its memory limits while it was loaded, in %: {system.list_peak_percents()}")
         figures_file.write_text(json.dumps(figures))
     return dict(json.loads(figures_file.read_text()))
 
@@ -189,6 +214,15 @@ def measure_cold_reads(cluster: LocalCluster, queries: Sequence[Query], end: int
     return figures
 
 
+def measure_cache(cluster: LocalCluster) -> dict[str, float]:
+    sizes = [file.stat().st_blocks * 512 for file in (cluster.home / "gateway-0/cache").glob("*/*") if file.is_file()]
+    return {
+        "files": len(sizes),
+        "MB on disk": sum(sizes) / 1e6,
+        "the gateway's memory, MB": cluster.megabytes("RssAnon", "gateway-0"),
+    }
+
+
 def print_table(title: str, columns: Mapping[str, Mapping[str, float]]) -> None:
     """Prints a column for each system, and the ratios between them."""
     pairs = [pair for pair in ((EARLIER, VICTORIA), (NORN, VICTORIA), (NORN, EARLIER)) if set(pair) <= set(columns)]
@@ -249,10 +283,11 @@ def check_answers(outcomes: Outcomes, names: Sequence[str]) -> bool:
 
 def measure_all(history: History, args: argparse.Namespace) -> bool:
     end = history.end // 1000
-    queries = [query for query in list_queries(history.shape) if re.search(args.match, query.name)]
-    cold_queries = [query for query in list_cold_queries(history.shape) if re.search(args.match, query.name)]
     with ExitStack() as stack:
         everyone = [start(stack, history, name, args) for name in args.systems]
+        narrow = list_narrow_queries(history.shape, find_pod(everyone[0], end))
+        queries = [query for query in narrow + list_wide_queries(history.shape) if re.search(args.match, query.name)]
+        cold_queries = [query for query in narrow + list_cold_queries(history.shape) if re.search(args.match, query.name)]
         outcomes = measure_queries(queries, everyone, end, args)
         print_times("first opening", outcomes, args.systems, lambda outcome: statistics.median(outcome.openings_ms))
         if args.refreshes:
@@ -260,9 +295,11 @@ def measure_all(history: History, args: argparse.Namespace) -> bool:
             print_times("median of refreshes", outcomes, args.systems, lambda outcome: statistics.median(outcome.refreshes_ms))
         is_right = check_answers(outcomes, args.systems)
         clusters = [system for system in everyone if isinstance(system, LocalCluster)]
+        print_table("the gateway's cache afterwards", {one.name: measure_cache(one) for one in clusters})
         if args.latency_ms and cold_queries and clusters:
             columns = {one.name: measure_cold_reads(one, cold_queries, end, args.latency_ms / 1000) for one in clusters}
             print_table(f"a cold month, at {args.latency_ms} ms a read", columns)
+        is_right &= report_memory(clusters)
     return is_right
 
 
@@ -287,6 +324,7 @@ def parse() -> tuple[argparse.Namespace, dict[str, int]]:
         "constants": "series of kube_pod_info at a time, for 30 days; no query reads them",
         "life_hours": "the mean life of a pod",
         "interval_seconds": "between scrapes",
+        "retention_days": "below 140, Norn's longest blocks are days instead of fortnights",
     }
     for field, meaning in meanings.items():
         history.add_argument(
@@ -309,6 +347,8 @@ def parse() -> tuple[argparse.Namespace, dict[str, int]]:
         parser.error(f"--openings must be at least 1, and --refreshes at most {REFRESHES_MAX}")
     if not shape.life_hours or not 1 <= shape.interval_seconds <= 300:
         parser.error("--life-hours must be at least 1, and --interval-seconds from 1 to 300")
+    if shape.retention_days < RETENTION_DAYS_MIN:
+        parser.error(f"--retention-days must be at least {RETENTION_DAYS_MIN}")
     if shape.containers + shape.counters + shape.constants < SERIES_MIN:
         parser.error(f"--containers, --counters and --constants must add up to at least {SERIES_MIN}")
     return args, chosen

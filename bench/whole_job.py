@@ -7,7 +7,8 @@ Each scrapes the targets, evaluates kube-prometheus's rules and answers its open
 cut their blocks. That takes a window for each cut, and 0.75 more. It prints processor time and memory for each period, in all
 and for each role.
 
-The exit status is 1 if a system lacks samples or blocks, or if a rule or a refresh failed or was skipped.
+The exit status is 1 if a system lacks samples or blocks, if a rule or a refresh failed or was skipped, or if a
+process of Norn passed the chart's memory limit.
 bench/METHODS.md has the method. It needs the packages of bench/requirements.txt.
 """
 
@@ -23,6 +24,7 @@ from harness.processes import Lab
 from harness.systems import System
 from harness.usage import Usage, print_roles, read_machine_idle_seconds, take_readings, watch
 from workload import suites
+from workload.chart import report_memory
 from workload.files import Files
 from workload.kubernetes import CHURN_AHEAD, kubernetes
 from workload.live import recorded_names
@@ -164,7 +166,8 @@ def measure(lab: Lab, args: argparse.Namespace, files: Files) -> bool:
     time.sleep(max(0, end + SCRAPE_INTERVAL_SECONDS - time.time()))
     has_samples = report_scrapes(table, monitors, targets, start, end)
     has_worked = report_work(table, viewers, files, start, end - RULE_DELAY_SECONDS)
-    return has_samples and has_worked and not any(missed.values()) and not any(skipped.values())
+    is_within_limits = report_memory(monitors)
+    return has_samples and has_worked and is_within_limits and not any(missed.values()) and not any(skipped.values())
 
 
 def main() -> None:

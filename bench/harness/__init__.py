@@ -2,6 +2,7 @@
 
 command     the usual flags, and tables in Markdown
 processes   a directory and ports for one measurement; starting, waiting, processor time and memory
+memory      limits of memory, and how close a process came to its own
 servers     the processes of a test, MinIO among them, and a network of its own
 systems     Norn standalone and the peers
 cluster     a Norn cluster of any size

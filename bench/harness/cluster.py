@@ -39,7 +39,7 @@ class LocalCluster(System):
             "objstore": {"type": "FILESYSTEM", "config": {"directory": str(self.home / "objects")}},
         }
         for section, keys in self.sections.items():
-            sections[section] = sections.get(section, {}) | keys
+            sections[section] = sections[section] | keys if section in sections else keys
         return self.file(f"{name}.yml", {"norn": sections})
 
     def environment(self, name: str) -> Mapping[str, str]:

@@ -13,6 +13,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from .memory import MemoryWatch, show_limit
+
 FIRST_PORT = 19000
 PORTS_MAX = 1000
 WAIT_SECONDS_MAX = 900
@@ -66,6 +68,9 @@ class Processes:
         self.variables = dict(os.environ)
         self.working_directory: Path | None = None
         self.wait_seconds_max = WAIT_SECONDS_MAX
+        # Bytes by role, which is the part of a process's name before its number.
+        self.memory_limits: Mapping[str, int] = {}
+        self.memory_watches: list[MemoryWatch] = []
         lab.callback(self.stop)
 
     def file(self, name: str, content: object) -> Path:
@@ -81,11 +86,24 @@ class Processes:
     ) -> subprocess.Popen[bytes]:
         self.commands[name] = list(map(str, command))
         variables = {**self.variables, **(environment or {})}
+        role = name.split("-")[0]
+        limit = self.memory_limits.get(role)
+        prefix = show_limit(self.home / f"{name}.meminfo", limit) if limit else []
         with (self.home / f"{name}.log").open("a") as log:
             self.running[name] = subprocess.Popen(
-                self.commands[name], cwd=self.working_directory, env=variables, stdout=log, stderr=log
+                prefix + self.commands[name], cwd=self.working_directory, env=variables, stdout=log, stderr=log
             )
+        if limit:
+            self.memory_watches.append(MemoryWatch(role, self.running[name].pid, limit))
+            self.memory_watches[-1].start()
         return self.running[name]
+
+    def list_peak_percents(self) -> dict[str, float]:
+        """Returns, for each role with a memory limit, the highest share of it that a process has used."""
+        peaks: dict[str, float] = {}
+        for watch in self.memory_watches:
+            peaks[watch.name] = max(peaks.get(watch.name, 0), watch.peak_percent)
+        return peaks
 
     def stop(self, *names: str, how: signal.Signals = signal.SIGKILL) -> None:
         processes = [self.running.pop(name) for name in names or list(self.running)]

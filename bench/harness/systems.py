@@ -20,6 +20,8 @@ VICTORIA_SEARCH = [
     "-search.maxQueryDuration=2m",
     "-search.maxPointsSubqueryPerTimeseries=100000",
 ]
+# Its queries may then wait for a permit as long as those of the others.
+VICTORIA_QUEUE = ["-search.maxQueueDuration=2m"]
 VICTORIA_RETENTION = "-retentionPeriod=90d"
 
 
@@ -81,8 +83,11 @@ def single_server(system: System, address: str, command: Sequence[object]) -> Sy
     return system
 
 
-def standalone(lab: Lab, norn: str, *flags: str, name: str = "standalone", config: object = NO_SCRAPES) -> System:
+def standalone(
+    lab: Lab, norn: str, *flags: str, name: str = "standalone", config: object = NO_SCRAPES, memory_limit: int = 0
+) -> System:
     system = System(lab, name)
+    system.memory_limits = {"server": memory_limit}
     address = lab.address()
     files = [f"--config.file={system.file('prometheus.yml', config)}", f"--data.dir={system.home}/data"]
     return single_server(system, address, [norn, "standalone", *files, f"--web.listen-address={address}", *flags])

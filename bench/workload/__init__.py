@@ -6,6 +6,7 @@ data_sets   the other data sets, and the list of all
 files       reads rule files and dashboards
 suites      the queries
 objectives  generated rules
+chart       the chart's memory limits
 
 For queries.py:
 
@@ -18,6 +19,11 @@ For long_ranges.py:
 
 history     a month of any size, and its way into each system
 
+For counts.py and catalogue.py:
+
+past_blocks a catalogue with the blocks of years
+pod_api     Kubernetes's API for pods that replace one another
+
 For the loads in real time, which are writes.py, scraping.py, whole_job.py and crowd.py:
 
 pods        a data set of equal targets
@@ -26,4 +32,6 @@ senders     pushes it
 monitors    systems that scrape and evaluate rules
 viewers     dashboards that stay open
 grafana     viewers who refresh and cancel as Grafana does
+monitored   a system with a history, and a hub in front of it
+incident    people who open heavy dashboards at once
 """

@@ -6,6 +6,7 @@ step, and instant queries have the viewer's own time.
 
 import asyncio
 import dataclasses
+import gzip
 import math
 import time
 import urllib.parse
@@ -49,24 +50,34 @@ class GrafanaViewer:
 
     async def show(self, panel: Query, now: float, opened: float) -> None:
         try:
-            await post(f"{panel.url(self.server, round(now, 3), {})}&{urllib.parse.urlencode(self.parameters)}")
+            await send(f"{panel.url(self.server, round(now, 3), {})}&{urllib.parse.urlencode(self.parameters)}")
             self.shown_after.setdefault(panel, time.time() - opened)
         except OSError as error:
             self.errors.append(f"{panel.name}: {error}")
 
 
-async def post(url: str) -> None:
-    """Sends the parameters of a URL as a form, and reads the answer. Cancelling closes the connection."""
+async def send(url: str, more_headers: Sequence[str] = (), method: str = "POST") -> bytes:
+    """Sends the parameters of a URL, as a form unless the method is GET, and returns the whole response.
+
+    Cancelling closes the connection.
+    """
     parts = urllib.parse.urlsplit(url)
-    headers = ["Content-Type: application/x-www-form-urlencoded", "Accept-Encoding: gzip", f"Content-Length: {len(parts.query)}"]
+    path, form = (parts.path, parts.query) if method == "POST" else (f"{parts.path}?{parts.query}", "")
+    headers = ["Content-Type: application/x-www-form-urlencoded", "Accept-Encoding: gzip", f"Content-Length: {len(form)}"]
     reader, writer = await asyncio.open_connection(parts.hostname, parts.port)
     try:
-        writer.write("\r\n".join([f"POST {parts.path} HTTP/1.0", *headers, "", parts.query]).encode())
+        writer.write("\r\n".join([f"{method} {path} HTTP/1.0", *headers, *more_headers, "", form]).encode())
         response = await reader.read()
     finally:
         writer.close()
     if response[9:12] != b"200":
-        raise OSError(repr(response[:600]))
+        raise OSError(f"{response[9:12]!r} {decompress_body(response)[:600]!r}")
+    return response
+
+
+def decompress_body(response: bytes) -> bytes:
+    headers, _, body = response.partition(b"\r\n\r\n")
+    return gzip.decompress(body) if b"content-encoding: gzip" in headers.lower() else body
 
 
 def watch_together(viewers: Sequence[GrafanaViewer], refreshes: int) -> Sequence[GrafanaViewer]:

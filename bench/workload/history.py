@@ -4,7 +4,7 @@ The generator in history_generator/ makes the samples. VictoriaMetrics gets all 
 that each of its blocks is written by the code that writes it in production:
 
 1. The current fortnight arrives by remote write. Ingesters cut blocks, which the compactor merges into eight hours and a day.
-2. Each earlier day is imported as one block, and the compactor merges those into fortnights.
+2. Each earlier day is imported as one block, and the compactor merges those into fortnights if the retention allows.
 """
 
 import dataclasses
@@ -39,12 +39,14 @@ CUT_DELAY = HOUR
 EIGHT_HOURS_LEVEL = 1
 DAY_LEVEL = 2
 FORTNIGHT_LEVEL = 3
+# No block is longer than a tenth of the retention.
+FORTNIGHT_RETENTION_DAYS_MIN = 140
 COMPACTOR = "compactor-0"
 
 
 @dataclasses.dataclass(frozen=True)
 class Shape:
-    """The series at a time, and how they are scraped and replaced."""
+    """The series at a time, and how they are scraped, replaced and kept."""
 
     containers: int = 600
     counters: int = 600
@@ -52,6 +54,7 @@ class Shape:
     constants: int = 0
     life_hours: int = 72
     interval_seconds: int = 30
+    retention_days: int = 365
 
 
 class History:
@@ -187,6 +190,16 @@ def write_current_fortnight(history: History, cluster: LocalCluster) -> float:
     return day_ns
 
 
+def merge_fortnights(history: History, cluster: LocalCluster) -> float:
+    """Returns the compactor's processor nanoseconds for each sample of the imported days."""
+    with report_step(cluster, "merging them"):
+        cluster.start(COMPACTOR)
+        wait_for_level(cluster, 0, history.fortnight_start, FORTNIGHT_LEVEL)
+    fortnight_ns = cluster.cpu(COMPACTOR) * 1e9 / count_samples(cluster, history.fortnight_start)
+    cluster.stop(COMPACTOR, how=signal.SIGTERM)
+    return fortnight_ns
+
+
 def load_cluster(history: History, cluster: LocalCluster) -> dict[str, float]:
     """Returns the figures of its blocks and its compactor."""
     cluster.start(COMPACTOR)
@@ -200,11 +213,7 @@ def load_cluster(history: History, cluster: LocalCluster) -> dict[str, float]:
     with report_step(cluster, "importing them"):
         command = [cluster.norn, "import", "tsdb", str(blocks), f"--config.file={cluster.config('querier-0')}"]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-    with report_step(cluster, "merging them"):
-        cluster.start(COMPACTOR)
-        wait_for_level(cluster, 0, history.fortnight_start, FORTNIGHT_LEVEL)
-    fortnight_ns = cluster.cpu(COMPACTOR) * 1e9 / count_samples(cluster, history.fortnight_start)
-    cluster.stop(COMPACTOR, how=signal.SIGTERM)
+    fortnight_ns = merge_fortnights(history, cluster) if history.shape.retention_days >= FORTNIGHT_RETENTION_DAYS_MIN else 0
     # The last block ends at noon, and the heads keep its last hour.
     wait_for_blocks(cluster, history.end - END_OF_DAY_MS + 11 * HOUR)
     return {

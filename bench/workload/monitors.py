@@ -10,6 +10,7 @@ from harness.cluster import LocalCluster
 from harness.processes import Lab
 from harness.systems import System
 
+from .chart import read_memory_limits
 from .load import RULE_INTERVAL_SECONDS
 from .measure import Table
 from .samples import HOUR
@@ -47,24 +48,25 @@ def start_monitor(lab: Lab, name: str, args: argparse.Namespace, job: Job) -> Sy
     config = job.make_config(System(lab, name))
     norn = args.before if name.endswith(BEFORE) else args.norn
     window = f"{job.window_ms}ms"
+    limits = read_memory_limits()
     match name.removesuffix(BEFORE):
         case "prometheus":
             return systems.prometheus(lab, args.peers, f"--storage.tsdb.min-block-duration={window}", config=config)
         case "victoria":
-            return start_victoria(lab, args.peers, job, f"{lab.home / name}/rules.yml")
+            return start_victoria_agents(systems.victoria(lab, args.peers, *systems.VICTORIA_QUEUE), args.peers, job)
         case "standalone":
-            return systems.standalone(lab, norn, f"--storage.block-duration={window}", name=name, config=config)
+            flag = f"--storage.block-duration={window}"
+            return systems.standalone(lab, norn, flag, name=name, config=config, memory_limit=limits["standalone"])
     flag = f"--config.prometheus-file={lab.home / name}/prometheus.yml"
     cluster = LocalCluster(lab, norn, flag, name=name, cluster={"shards": args.shards}, storage={"block_duration": window})
+    cluster.memory_limits = limits
     cluster.file("prometheus.yml", config)
     cluster.boot("gateway-0", "compactor-0", "ruler-0", *(f"scraper-{number}" for number in range(args.scrapers)))
     return cluster
 
 
-def start_victoria(lab: Lab, peers: str, job: Job, rule_file: str) -> System:
-    """Starts one server and vmagent, and vmalert if there are rules."""
-    # Its queries may then wait for a permit as long as those of the others.
-    system = systems.victoria(lab, peers, "-search.maxQueueDuration=2m")
+def start_victoria_agents(system: System, peers: str, job: Job) -> System:
+    """Adds vmagent to a VictoriaMetrics, and vmalert if there are rules."""
     flags = {
         "vmagent": [
             f"-promscrape.config={system.file('vmagent.yml', job.targets.make_config())}",
@@ -75,9 +77,10 @@ def start_victoria(lab: Lab, peers: str, job: Job, rule_file: str) -> System:
     }
     if job.rule_groups:
         urls = [f"-{purpose}.url={system.url}" for purpose in ("datasource", "remoteWrite", "remoteRead")]
-        flags["vmalert"] = [f"-rule={rule_file}", f"-evaluationInterval={RULE_INTERVAL_SECONDS}s", "-notifier.blackhole", *urls]
+        rules = [f"-rule={system.home}/rules.yml", f"-evaluationInterval={RULE_INTERVAL_SECONDS}s"]
+        flags["vmalert"] = [*rules, "-notifier.blackhole", *urls]
     for program, own_flags in flags.items():
-        address = lab.address()
+        address = system.lab.address()
         system.serve(program, address, [f"{peers}/{program}", f"-httpListenAddr={address}", *own_flags])
     system.wait_ready()
     return system

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness import client
+from harness.memory import read_anonymous_bytes, show_limit
 from harness.processes import Lab
 from harness.servers import MINIO_PASSWORD, MINIO_USER, Servers, choose_host
 
@@ -103,10 +104,7 @@ class Cluster:
             limit = group / ("memory.max" if (group / "memory.max").exists() else "memory.limit_in_bytes")
             limit.write_text(str(limit_mib << 20))
             return ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', str(group)]
-        meminfo = self.directory / f"{name}.meminfo"
-        meminfo.write_text(f"MemTotal: {limit_mib << 10} kB\n")
-        script = 'mount --bind "$0" /proc/meminfo && exec "$@"'
-        return ["unshare", "--map-root-user", "--mount", "sh", "-c", script, str(meminfo)]
+        return show_limit(self.directory / f"{name}.meminfo", limit_mib << 20)
 
     def start(self, name: str) -> None:
         self.configure(name)
@@ -169,8 +167,7 @@ class Cluster:
             self.failures.append(f"{name} ended with status {process.child.returncode}, at a limit of {process.limit_mib} MiB")
             del self.running[name]
             return
-        _, resident, shared = map(int, Path(f"/proc/{process.child.pid}/statm").read_text().split()[:3])
-        percent = 100 * (resident - shared) * os.sysconf("SC_PAGE_SIZE") // (process.limit_mib << 20)
+        percent = 100 * read_anonymous_bytes(process.child.pid) // (process.limit_mib << 20)
         self.peak_percent[name] = max(self.peak_percent.get(name, 0), percent)
         if percent > 100:
             self.failures.append(f"{name} took {percent} % of its {process.limit_mib} MiB")
