@@ -4,49 +4,16 @@
 The blocks exist only in the manifest, and no query reaches their time. Windows are 20 seconds, so that new blocks are published.
 """
 
-import json
-import random
-import shutil
-import subprocess
 import time
-from typing import Any
 
 from harness.cluster import LocalCluster
 from harness.command import parser_of, print_columns
 from harness.processes import Lab
 from harness.promload import Promload
+from workload.past_blocks import SHARDS, add_past_blocks
 
-SHARDS = 3
 SERIES = 3_000
 QUERIES = 2_000
-BLOCK_MS = 7_200_000
-PARENTS = 14
-DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
-
-
-def block_id(end_ms: int, chance: random.Random) -> str:
-    number = end_ms << 80 | chance.getrandbits(80)
-    return "".join(DIGITS[number >> shift & 31] for shift in range(125, -1, -5))
-
-
-def generated(template: dict[str, Any], count: int) -> dict[str, Any]:
-    chance = random.Random(1)
-    until_ms = int(time.time() * 1000) // BLOCK_MS * BLOCK_MS - 12 * BLOCK_MS
-    blocks = {}
-    for number in range(count):
-        end_ms = until_ms - number // SHARDS * BLOCK_MS
-        name = block_id(end_ms, chance)
-        meta = {
-            **template["meta"],
-            "id": name,
-            "shard": number % SHARDS + 1,
-            "range": {"start": end_ms - BLOCK_MS, "end": end_ms},
-        }
-        meta["parents"] = [block_id(end_ms, chance) for _ in range(PARENTS)]
-        for kind in ("series_object", "chunks_object"):
-            meta[kind] = {**meta[kind], "key": meta[kind]["key"].replace(template["meta"]["id"], name)}
-        blocks[name] = {**template, "meta": meta}
-    return blocks
 
 
 def published_until_ms(cluster: LocalCluster) -> int:
@@ -69,20 +36,7 @@ def measure(cluster: LocalCluster, promload: Promload, blocks: int) -> dict[str,
     objects = cluster.home / "objects"
     cluster.boot()
     publish(cluster, promload)
-    cluster.wait("manifest with a block", lambda: b"series_object" in max((objects / "manifest").glob("*.json")).read_bytes())
-    ingesters = cluster.ingesters()
-    cluster.stop()
-    for name in ingesters:
-        shutil.rmtree(cluster.home / name)
-    newest = max((objects / "manifest").glob("*.json"))
-    state = json.loads(newest.read_text())
-    known = state["catalogue"]["blocks"]
-    known.update(generated(next(iter(known.values())), blocks))
-    newest.write_text(json.dumps(state, separators=(",", ":")))
-    found = {"manifest as one object, MB": newest.stat().st_size / 1e6}
-    del state, known
-    command = [cluster.norn, "recover", "bucket", f"--objstore.dir={objects}", "--accept-missing", "--yes"]
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    found = {"manifest as one object, MB": add_past_blocks(cluster, blocks) / 1e6}
     began = time.monotonic()
     cluster.boot()
     found["seconds from the start until shards are settled"] = time.monotonic() - began
