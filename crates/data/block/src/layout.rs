@@ -200,13 +200,12 @@ pub(crate) fn interval_windows_of(range: BlockRange, resolution_ms: i64) -> Vec<
 
 /// Returns the bounds (ms) of the windows that contain a block's chunks, one column each: n + 1 for n windows.
 ///
-/// A block as cut has one. Merged ones have two, four or fourteen of equal length: for the default block duration 4 hours
-/// of a block of 8, 6 hours of a day, a day of a fortnight; so a query for an hour does not read a fortnight.
+/// With the default block duration, a window is 4 hours of a block of 8, and a day of a longer block. A query reads at least a page
+/// of each window: shorter ones would make one service's month dearer, and longer ones an hour of all series.
 pub(crate) fn windows_of(range: BlockRange, level: u8) -> Vec<TimestampMs> {
     let windows = match level {
-        0 => 1,
+        0 | 2 => 1,
         1 => 2,
-        2 => 4,
         _ => MERGED_WINDOWS_MAX,
     };
     let start = range.start;
@@ -318,9 +317,9 @@ mod tests {
         };
         check((-10, 90), 0, &[-10, 90]);
         check((-10, 90), 1, &[-10, 40, 90]);
-        check((0, 100), 2, &[0, 25, 50, 75, 100]);
-        check((0, 7), 2, &[0, 2, 4, 6, 7]);
-        check((0, 3), 2, &[0, 1, 2, 3]);
+        check((0, 7), 1, &[0, 4, 7]);
+        check((0, 100), 2, &[0, 100]);
+        check((0, 3), 3, &[0, 1, 2, 3]);
         check((0, 1), 3, &[0, 1]);
         assert_eq!(windows_of(BlockRange::from_ms(0, 14 * 24), 9).len(), 15);
         let intervals = |count: i64| interval_windows_of(BlockRange::from_ms(-600, count * 60 - 600), 60);

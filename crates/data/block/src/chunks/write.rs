@@ -22,18 +22,20 @@ use crate::layout::{self, ChunksMetadata};
 use crate::series::WrittenChunks;
 
 /// How pages are made, by the block's level.
+#[derive(Clone, Copy)]
 struct PageStyle {
     zstd_level: i32,
     bytes: usize,
+    /// The library checks a page's size after each batch of this many values, and is handed no more at once.
+    batch_values: usize,
 }
 
 /// For blocks cut from a head: small pages make selective reads cheap, and higher zstd levels gain nothing on dense
 /// payload.
-const CUT: PageStyle = PageStyle { zstd_level: 1, bytes: 64 << 10 };
-/// For merged blocks: values are longer, so fewer of them fill a page; written once and read for a long time.
-const MERGED: PageStyle = PageStyle { zstd_level: 3, bytes: 128 << 10 };
-/// The library checks a page's size after each batch of this many values, and is handed no more at once.
-const BATCH_VALUES: usize = 16;
+const CUT: PageStyle = PageStyle { zstd_level: 1, bytes: 64 << 10, batch_values: 16 };
+/// For merged blocks, which are written once and read for a long time. A query unpacks a page for each day and shard, however few
+/// series it selects, so pages are small. A value has a day of samples, and a few of them fill a page.
+const MERGED: PageStyle = PageStyle { zstd_level: 3, bytes: 32 << 10, batch_values: 2 };
 /// A row group ends at either of these.
 const GROUP_ROWS: usize = 128 << 10;
 const GROUP_BYTES: usize = 128 << 20;
@@ -112,12 +114,13 @@ fn write_file<S: FileSink>(
     };
     let fields = columns.iter().map(column).collect::<Result<Vec<_>>>()?;
     let schema = Type::group_type_builder("chunks").with_fields(fields).build()?;
-    let properties = Arc::new(properties(if level == 0 { CUT } else { MERGED })?);
+    let pages = if level == 0 { CUT } else { MERGED };
+    let properties = Arc::new(properties(pages)?);
     let mut summed = ChecksumSink { sink, crc32c: 0 };
     let mut writer = SerializedFileWriter::new(&mut summed, Arc::new(schema), properties)?;
     let mut values = values.peekable();
     while values.peek().is_some() {
-        write_group(&mut writer, &mut spool, columns.len(), &mut values)?;
+        write_group(&mut writer, &mut spool, columns.len(), pages, &mut values)?;
     }
     key_values().into_iter().for_each(|entry| writer.append_key_value_metadata(entry));
     let tail_start = writer.bytes_written() as u64;
@@ -144,7 +147,7 @@ fn properties(pages: PageStyle) -> Result<WriterProperties> {
         .set_encoding(Encoding::DELTA_LENGTH_BYTE_ARRAY)
         .set_statistics_enabled(EnabledStatistics::None)
         .set_data_page_size_limit(pages.bytes)
-        .set_write_batch_size(BATCH_VALUES)
+        .set_write_batch_size(pages.batch_values)
         .set_max_row_group_row_count(None)
         .set_max_row_group_bytes(None)
         .build();
@@ -156,12 +159,13 @@ fn write_group<W: Write + Send>(
     writer: &mut SerializedFileWriter<W>,
     spool: impl Read + Write + Seek,
     columns: usize,
+    pages: PageStyle,
     rows: &mut impl Iterator<Item = Vec<Bytes>>,
 ) -> Result<()> {
     let mut group = writer.next_row_group()?;
     let later_columns = columns.saturating_sub(1);
     let mut waiting = WaitingColumns::new(spool, later_columns);
-    let mut first = ColumnWriter::open(&mut group)?;
+    let mut first = ColumnWriter::open(&mut group, pages)?;
     let mut bytes = 0;
     for mut row in rows.take(GROUP_ROWS) {
         bytes += row.iter().map(Bytes::len).sum::<usize>();
@@ -173,7 +177,7 @@ fn write_group<W: Write + Send>(
     }
     first.close()?;
     for column in 0..later_columns {
-        let mut later = ColumnWriter::open(&mut group)?;
+        let mut later = ColumnWriter::open(&mut group, pages)?;
         waiting.drain(column, |value| later.push(value))?;
         later.close()?;
     }
@@ -181,24 +185,28 @@ fn write_group<W: Write + Send>(
     Ok(())
 }
 
-/// Writes one column of a row group, [`BATCH_VALUES`] at a time.
+/// Writes one column of a row group, a batch at a time.
 struct ColumnWriter<'a> {
     column: SerializedColumnWriter<'a>,
     batch: Vec<ByteArray>,
+    batch_values: usize,
 }
 
 impl<'a> ColumnWriter<'a> {
     /// Opens the group's next column.
-    fn open<W: Write + Send>(group: &'a mut SerializedRowGroupWriter<'_, W>) -> Result<Self> {
+    fn open<W: Write + Send>(
+        group: &'a mut SerializedRowGroupWriter<'_, W>,
+        pages: PageStyle,
+    ) -> Result<Self> {
         let column = group.next_column()?;
         let column =
             column.ok_or_else(|| ParquetError::General("the schema has no such column".to_owned()))?;
-        Ok(Self { column, batch: Vec::with_capacity(BATCH_VALUES) })
+        Ok(Self { column, batch: Vec::with_capacity(pages.batch_values), batch_values: pages.batch_values })
     }
 
     fn push(&mut self, value: Bytes) -> Result<()> {
         self.batch.push(value.into());
-        if self.batch.len() == BATCH_VALUES {
+        if self.batch.len() == self.batch_values {
             self.write_batch()?;
         }
         Ok(())

@@ -317,14 +317,16 @@ async fn what_is_erased_is_not_listed_and_is_counted() {
     }
 }
 
-#[tokio::test]
-async fn a_query_reads_only_the_windows_it_needs() {
-    let day = BlockRange::from_ms(0, 8 * 3_600_000);
-    let series = cluster_series(2, 40, day);
-    let built = build_plain(&input_spec(0, day), &series).expect("valid");
+/// Returns a merged block of some series, and the reader that records its reads.
+async fn open_merged(
+    range: BlockRange,
+    level: u8,
+    series: &[PlainSeries],
+) -> (BlockReader, Arc<MemoryReader>) {
+    let built = build_plain(&input_spec(0, range), series).expect("valid");
     let store = TestStore::from_blocks(std::slice::from_ref(&built)).await;
     let merged =
-        store.merge_to(2, [&built.meta].into_iter(), Arc::new(NoDeletions)).await.expect("undamaged");
+        store.merge_to(level, [&built.meta].into_iter(), Arc::new(NoDeletions)).await.expect("undamaged");
     upload_merged(&*store.0, &merged).await.expect("the name is free");
     let mut reader = MemoryReader::default();
     for object in [&merged.meta.series_object, &merged.meta.chunks_object] {
@@ -332,6 +334,14 @@ async fn a_query_reads_only_the_windows_it_needs() {
     }
     let reader = Arc::new(reader);
     let block = BlockReader::open(reader.clone(), merged.meta.clone()).await.expect("undamaged");
+    (block, reader)
+}
+
+#[tokio::test]
+async fn a_query_reads_only_the_windows_it_needs() {
+    let whole = BlockRange::from_ms(0, 14 * 3_600_000);
+    let series = cluster_series(2, 40, whole);
+    let (block, reader) = open_merged(whole, 3, &series).await;
     let bytes = async |start_ms: i64, end_ms: i64| {
         reader.take_reads();
         let range = TimeRange::from_ms(start_ms, end_ms);
@@ -339,11 +349,26 @@ async fn a_query_reads_only_the_windows_it_needs() {
         assert_eq!(selected, scan(&series, &[], range));
         reader.take_reads().iter().map(|(_, range)| range.end - range.start).sum::<u64>()
     };
-    let all = bytes(0, day.end.0).await;
-    let hour = bytes(100_000, 3_700_000).await;
+    let all = bytes(0, whole.end.0).await;
+    let one = bytes(100_000, 3_500_000).await;
     let two = bytes(7_100_000, 7_300_000).await;
-    assert!((all / 5..all / 3).contains(&hour), "{hour} of {all} bytes for one window of four");
-    assert!((all * 2 / 5..all * 3 / 5).contains(&two), "{two} of {all} bytes for two windows of four");
+    assert!((all / 16..all / 12).contains(&one), "{one} of {all} bytes for one window of fourteen");
+    assert!((all / 8..all / 6).contains(&two), "{two} of {all} bytes for two windows of fourteen");
+}
+
+#[tokio::test]
+async fn one_series_of_a_day_is_one_small_read() {
+    let day = BlockRange::from_ms(0, 24 * 3_600_000);
+    let series = cluster_series(2, 20, day);
+    let (block, reader) = open_merged(day, 2, &series).await;
+    for one in &series {
+        reader.take_reads();
+        let matchers: Vec<_> = one.labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect();
+        let selected = select_plain(&block, &matchers, day.closed()).await.expect("undamaged");
+        assert_eq!(selected, scan(&series, &matchers, day.closed()));
+        let reads: Vec<u64> = reader.take_reads().iter().map(|(_, range)| range.end - range.start).collect();
+        assert!(matches!(reads[..], [bytes] if bytes < 96 << 10), "{}: {reads:?}", one.labels);
+    }
 }
 
 #[tokio::test]

@@ -296,7 +296,7 @@ async fn only_raw_blocks_from_level_2_on_get_the_new_format_and_only_if_it_is_al
     let input = bucket.import(day, 2, BlockFormat::WithSummaries, make_all_series(day)).await;
     for (level, format, expected) in [
         (1, BlockFormat::WithSummaries, "norn.format=1 c1"),
-        (2, BlockFormat::Original, "norn.format=1 c3"),
+        (2, BlockFormat::Original, "norn.format=1 c0"),
         (2, BlockFormat::WithSummaries, "norn.format=2 summaries"),
     ] {
         let imported = bucket.import(day, level, format, make_all_series(day)).await;

@@ -33,8 +33,6 @@ const GROWTH_MAX: i64 = 8;
 const CAUTIOUS_GROWTH_MAX: f64 = 1.25;
 /// A slice that meets a limit is tried again in so many parts.
 const RETRY_PARTS: i64 = 4;
-/// A block of a fortnight has a column for each day, and the block of a day has this many.
-const DAY_COLUMNS: i64 = 4;
 
 impl EngineConfig {
     /// Returns the length from which a range is read in slices: four hours by default.
@@ -125,8 +123,8 @@ impl Slicer {
         self.rest = self.rest.map(|rest| TimeRange { start, ..rest });
     }
 
-    /// Returns the slice to read now, closed. It includes a short rest, and else ends with a column of the blocks if it can, so that the
-    /// next one need not read the same pages.
+    /// Returns the slice to read now, closed. It includes a short rest, and else ends with a day if it can. A day is a column of the
+    /// blocks, so the next slice need not read the same pages.
     fn current(&self) -> Option<TimeRange> {
         let rest = self.rest?;
         let length_ms = self.current_length_ms();
@@ -134,8 +132,8 @@ impl Slicer {
             return Some(rest);
         }
         let end = rest.start.saturating_add(length_ms);
-        let borders = [1, DAY_COLUMNS].map(|columns| end.align_down((self.day_ms / columns).max(1)));
-        let border = borders.into_iter().find(|border| border.ms_since(rest.start) >= self.length_ms_min);
+        let border = Some(end.align_down(self.day_ms));
+        let border = border.filter(|border| border.ms_since(rest.start) >= self.length_ms_min);
         Some(TimeRange::new(rest.start, border.unwrap_or(end).saturating_sub(1)))
     }
 
