@@ -7,9 +7,10 @@
 //! Nothing here depends on the order of discovery. All scrapers of a cluster must compute the same, so a change needs a cluster level.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hashbrown::{HashMap, HashSet};
 use model::LabelSet;
 
 use crate::target::{ScrapeTarget, TargetOrigin};
@@ -24,19 +25,27 @@ pub(crate) fn by_address(job: &str, discovered_address: &str) -> u64 {
 
 /// Returns the distinct targets of one job in their order, with their final placements. They come placed [`by_address`].
 pub(crate) fn place(targets: &[&Arc<ScrapeTarget>]) -> Vec<Arc<ScrapeTarget>> {
-    let mut addresses: HashMap<u64, Vec<&ScrapeTarget>> = HashMap::new();
-    for target in targets {
-        addresses.entry(target.placement).or_default().push(target);
-    }
+    // This runs for each change of a job, so the usual address, which has one target, must cost little.
+    let mut by_address: Vec<(u64, u64, &ScrapeTarget)> =
+        targets.iter().map(|target| (target.placement, target.identity, &***target)).collect();
+    by_address.sort_unstable_by_key(|(placement, ..)| *placement);
     // A target that was discovered several times gets the lowest of its placements.
-    let mut placements: HashMap<u64, u64> = HashMap::new();
-    for neighbours in addresses.values() {
-        for (target, placement) in neighbours.iter().zip(spread(neighbours)) {
-            let lowest = placements.entry(target.identity).or_insert(placement);
-            *lowest = placement.min(*lowest);
+    let mut placements: HashMap<u64, u64> = HashMap::with_capacity(targets.len());
+    let mut offer = |identity: u64, placement: u64| {
+        let lowest = placements.entry(identity).or_insert(placement);
+        *lowest = placement.min(*lowest);
+    };
+    for neighbours in by_address.chunk_by(|one, other| one.0 == other.0) {
+        if neighbours.len() <= TOGETHER_MAX {
+            neighbours.iter().for_each(|(placement, identity, _)| offer(*identity, *placement));
+            continue;
+        }
+        let neighbours: Vec<&ScrapeTarget> = neighbours.iter().map(|(.., target)| *target).collect();
+        for (target, placement) in neighbours.iter().zip(spread(&neighbours)) {
+            offer(target.identity, placement);
         }
     }
-    let mut placed = Vec::new();
+    let mut placed = Vec::with_capacity(placements.len());
     for target in targets {
         match placements.remove(&target.identity) {
             Some(placement) if placement == target.placement => placed.push(Arc::clone(target)),
@@ -52,9 +61,6 @@ pub(crate) fn place(targets: &[&Arc<ScrapeTarget>]) -> Vec<Arc<ScrapeTarget>> {
 /// Returns a placement for each of the targets with one address.
 fn spread(neighbours: &[&ScrapeTarget]) -> Vec<u64> {
     let mut placements: Vec<u64> = neighbours.iter().map(|target| target.placement).collect();
-    if neighbours.len() <= TOGETHER_MAX {
-        return placements;
-    }
     let targets = count_distinct(neighbours.iter().map(|target| target.identity));
     if targets <= TOGETHER_MAX {
         return placements;
