@@ -58,7 +58,8 @@ impl MemoryPriority {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "memory is short: this process uses {used_bytes} of its {bytes_max} bytes, and keeps the rest for more urgent work: \
-     try again, ask for or send less at once, or give the process more memory"
+     {}ask for or send less at once, or give the process more memory",
+    if *fits_alone { "try again, " } else { "" }
 )]
 pub struct MemoryShortage {
     used_bytes: u64,

@@ -484,4 +484,14 @@ mod tests {
             assert_eq!([30_000, 30_001, 40_001].map(is_due_to_others), [true, false, false]);
         }
     }
+
+    #[test]
+    fn a_full_process_advises_another_try_only_if_that_can_help() {
+        let account = MemoryAccount::new(100_000, || 25_000);
+        let pool = MemoryPool::within(u64::MAX, &account);
+        let _other = pool.query(u64::MAX).reserve(20_000).unwrap();
+        let advises_retry =
+            |bytes| pool.query(u64::MAX).reserve(bytes).unwrap_err().to_string().contains("try again");
+        assert_eq!([45_000, 90_000].map(advises_retry), [true, false]);
+    }
 }
