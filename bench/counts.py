@@ -28,8 +28,11 @@ REPLACED_PODS = 15
 REPLACE_PAUSE_SECONDS = 1.2
 PODS_AMONG_SCRAPERS = 30_000
 SCRAPERS_AMONG_TARGETS = 4
-# Each of their evaluations is a command of the control group, which every gateway applies.
-BUSY_GROUPS = 100
+# A large cluster has a job for each ServiceMonitor. These have no targets.
+OTHER_JOBS = 300
+# Each pair's elected replica renews its claim by a command of the control group, which every gateway applies.
+HA_PAIRS = 100
+PUSH_INTERVAL_SECONDS = 15
 SERIES_PER_TENANT = 10
 
 Figures = dict[str, float]
@@ -74,8 +77,9 @@ def measure_churn(lab: Lab, norn: str, pods: int, scrapers: int) -> Figures:
     cluster = make_single_ingester(lab, norn)
     cluster.boot()
     api, empty_api = PodApi(lab, pods), PodApi(lab, 0)
+    others = [{"job_name": f"serviceMonitor/team-{number}/app/0"} for number in range(OTHER_JOBS)]
     for number in reversed(range(scrapers)):
-        file = cluster.file(f"jobs-{number}.yml", {"scrape_configs": [(empty_api if number else api).make_job()]})
+        file = cluster.file(f"jobs-{number}.yml", {"scrape_configs": [(empty_api if number else api).make_job(), *others]})
         cluster.start(f"scraper-{number}", f"--config.prometheus-file={file}")
     cluster.wait_ready()
     cluster.wait("the pods", lambda: cluster.metric("scraper-0", "prometheus_sd_discovered_targets") >= pods)
@@ -92,13 +96,14 @@ def measure_churn(lab: Lab, norn: str, pods: int, scrapers: int) -> Figures:
     return {"a replaced pod in one scraper, ms": (seconds[1] - seconds[0]) / REPLACED_PODS * 1000}
 
 
-def start_rulers(cluster: LocalCluster, rulers: int, groups: int, interval: str) -> None:
+def start_rulers(cluster: LocalCluster, groups: int) -> None:
+    """Evaluations are rare, so that they add nothing to the cost of a move."""
     rules = [
-        {"name": f"service-{n}", "interval": interval, "rules": [{"record": f"service:{n}", "expr": "vector(1)"}]}
+        {"name": f"service-{n}", "interval": "24h", "rules": [{"record": f"service:{n}", "expr": "vector(1)"}]}
         for n in range(groups)
     ]
     config = cluster.file("prometheus.yml", {"rule_files": [str(cluster.file("rules.yml", {"groups": rules}))]})
-    names = [f"ruler-{number}" for number in range(rulers)]
+    names = ["ruler-0", "ruler-1"]
     for name in names:
         cluster.start(name, f"--config.prometheus-file={config}")
 
@@ -112,8 +117,7 @@ def start_rulers(cluster: LocalCluster, rulers: int, groups: int, interval: str)
 def measure_rule_groups(lab: Lab, norn: str, count: int) -> Figures:
     cluster = LocalCluster(lab, norn, cluster={"shards": SHARDS})
     cluster.boot("scraper-0")
-    # Evaluations are rare, so that they add nothing to the cost of a move.
-    start_rulers(cluster, 2, count, "24h")
+    start_rulers(cluster, count)
     cluster.settle()
     moved = cluster.metric("ruler-1", "norn_ruler_groups_held")
     ingesters = cluster.ingesters()
@@ -145,12 +149,14 @@ def measure_blocks(lab: Lab, norn: str, count: int) -> Figures:
         write_tenants(cluster, 10, age_seconds)
     add_past_blocks(cluster, count)
     cluster.boot("gateway-0")
-    start_rulers(cluster, 1, BUSY_GROUPS, "10s")
     cluster.settle()
-    before = cluster.cpu("gateway-0")
-    time.sleep(IDLE_SECONDS)
+    began, before = time.time(), cluster.cpu("gateway-0")
+    for number in range(2 * HA_PAIRS):
+        series = {"__name__": "up", "cluster": f"pair-{number % HA_PAIRS}", "__replica__": "a"}
+        cluster.write(one_sample_each([series], time.time()))
+        time.sleep(PUSH_INTERVAL_SECONDS / HA_PAIRS)
     return {
-        "an idle gateway, millicores": (cluster.cpu("gateway-0") - before) / IDLE_SECONDS * 1000,
+        "an idle gateway, millicores": (cluster.cpu("gateway-0") - before) / (time.time() - began) * 1000,
         "an ingester's memory, MB": cluster.megabytes("RssAnon", "ingester-0"),
     }
 

@@ -195,6 +195,8 @@ def measure_cold_reads(cluster: LocalCluster, queries: Sequence[Query], end: int
     cluster.sections["objstore"] = bucket.objstore()
     figures: dict[str, float] = {}
     for query in queries:
+        cluster.wait("the earlier reads", bucket.is_quiet)
+        bucket.take_block_reads()
         empty_caches(cluster, end)
         cluster.wait("the indexes", bucket.is_quiet)
         figures["MB of indexes, read beforehand"] = sum(read.size_bytes for read in bucket.take_block_reads()) / 1e6
@@ -209,18 +211,14 @@ def measure_cold_reads(cluster: LocalCluster, queries: Sequence[Query], end: int
             figures[f"{query.name}: reads"] = len(reads)
             figures[f"{query.name}: MB"] = sum(read.size_bytes for read in reads) / 1e6
             figures[f"{query.name}: seconds on the clock"] = seconds
+            # A page is cached from its second use on. The comment bypasses the result cache.
+            client.get(dataclasses.replace(query, expression=f"{query.expression} # again").url(cluster.url, end, {}))
+            files = [file.stat().st_blocks * 512 for file in (cluster.home / "gateway-0/cache").glob("*/*") if file.is_file()]
+            figures[f"{query.name}: files in the gateway's cache after a second opening"] = len(files)
+            figures[f"{query.name}: their MB on disk"] = sum(files) / 1e6
         else:
             sys.exit(f"{cluster.name} answered {query.name} with status {status}: see the logs in {cluster.home}")
     return figures
-
-
-def measure_cache(cluster: LocalCluster) -> dict[str, float]:
-    sizes = [file.stat().st_blocks * 512 for file in (cluster.home / "gateway-0/cache").glob("*/*") if file.is_file()]
-    return {
-        "files": len(sizes),
-        "MB on disk": sum(sizes) / 1e6,
-        "the gateway's memory, MB": cluster.megabytes("RssAnon", "gateway-0"),
-    }
 
 
 def print_table(title: str, columns: Mapping[str, Mapping[str, float]]) -> None:
@@ -295,7 +293,6 @@ def measure_all(history: History, args: argparse.Namespace) -> bool:
             print_times("median of refreshes", outcomes, args.systems, lambda outcome: statistics.median(outcome.refreshes_ms))
         is_right = check_answers(outcomes, args.systems)
         clusters = [system for system in everyone if isinstance(system, LocalCluster)]
-        print_table("the gateway's cache afterwards", {one.name: measure_cache(one) for one in clusters})
         if args.latency_ms and cold_queries and clusters:
             columns = {one.name: measure_cold_reads(one, cold_queries, end, args.latency_ms / 1000) for one in clusters}
             print_table(f"a cold month, at {args.latency_ms} ms a read", columns)
