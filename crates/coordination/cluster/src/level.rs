@@ -17,7 +17,7 @@ use crate::FormatError;
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// First release that reads each level.
-const LEVELS: [&str; 11] = [
+const LEVELS: [&str; 12] = [
     "0.1.0", // Does not know levels.
     "0.2.0", // Command::RaiseLevel; compressed appends in the logs of shards; the alert state; notifiers and their state; Command::RequireKey.
     "0.2.0", // Limits of series: Command::SetSeriesLimits and ReportHeads, entries and snapshots of shards; heads that keep published samples.
@@ -29,6 +29,7 @@ const LEVELS: [&str; 11] = [
     "0.7.0", // See the constants of level 8 below.
     "0.8.0", // See the constants of level 9 below.
     "0.9.0", // See the constants of level 10 below.
+    "0.10.0",
 ];
 
 /// Formats that members may write; 0 is the format of the first release.
