@@ -178,6 +178,10 @@ impl ClusterLevel {
     pub const ROOM_REPORTS: Self = Self(7);
     /// Since this level calls without the cluster key can be refused.
     pub const CLUSTER_KEY: Self = Self(1);
+    /// Lowest level at which this release works: the last release keeps it for an hour after its own upgrade, or while it is held.
+    pub const MINIMUM: Self = Self(9);
+    /// Highest level that the last release reads. Every member must read it.
+    pub const LAST_RELEASE: Self = Self(10);
     /// Highest level that this binary reads.
     pub const NEWEST: Self = Self(LEVELS.len() as u32 - 1);
 

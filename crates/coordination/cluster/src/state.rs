@@ -180,6 +180,11 @@ impl ControlState {
     /// The longest encoding that is accepted in parts: about four million blocks. S3 takes a manifest of at most 5 GiB.
     pub const BYTES_MAX: u64 = 4 << 30;
 
+    /// Returns an empty state at the newest level. The default has the first level, at which every log begins.
+    pub fn newest() -> Self {
+        Self { level: ClusterLevel::NEWEST, ..Self::default() }
+    }
+
     /// Applies a command. The version grows even if the command is refused.
     pub fn apply(&mut self, command: ControlCommand) -> ControlResponse {
         self.version += 1;
