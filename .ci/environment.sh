@@ -4,7 +4,8 @@
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}
 outside=$(realpath -m "${NORN_TEST_FILES:-../shared}")
-declare -A releases=([0.1.0]=9b434ce [0.2.0]=dc0e7ec4 [0.3.0]=d128fbd9 [0.4.0]=0751feb6 [0.5.0]=ae815fcb [0.6.0]=2298fc2e [0.7.0]=7607eb34 [0.8.0]=c149b069)
+declare -A releases=([0.1.0]=9b434ce [0.2.0]=dc0e7ec4 [0.3.0]=d128fbd9 [0.4.0]=0751feb6 [0.5.0]=ae815fcb [0.6.0]=2298fc2e [0.7.0]=7607eb34 [0.8.0]=c149b069 [0.9.0]=a7d8435f)
+last_release=$(printf '%s\n' "${!releases[@]}" | sort -V | tail -1)
 
 set -a
 : "${NORN_TEST_PROMETHEUS:=$cache/norn-peers/usr/bin/prometheus}"

@@ -41,22 +41,7 @@ class Correction(NamedTuple):
 
 
 # Only for wrong results, which CHANGELOG.md names too. A release empties this list.
-CORRECTIONS = [
-    Correction(
-        "charts/test_hooks.py",
-        """self.assertIn("--before-restart", release.args("norn-preflight"))
-        for name in ("norn-preflight", "norn-test-doctor"):""",
-        """self.assertIn("NORN_PLANNED_INGESTERS", str(release.pod("norn-preflight")))
-        for name in ("norn-test-doctor",):""",
-        "beside a dead ingester, the preflight also refused upgrades that restart nothing",
-    ),
-    Correction(
-        "charts/test_upgrade.py",
-        """self.assertIn("requests 11.5 GiB, and the largest node offers 6.6 GiB", self.render_beside(cluster, BUCKET).notes)""",
-        """self.assertIn(str(23 * 2**29), str(self.render_beside(cluster, BUCKET).pod("norn-preflight")))""",
-        "the notes' warning of small nodes failed a release without the right to list nodes; Helm now prints it from the preflight",
-    ),
-]
+CORRECTIONS: list[Correction] = []
 
 
 def replace_with_todays(tree: Path, name: str) -> None:

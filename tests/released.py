@@ -2,9 +2,9 @@
 """Holds a binary against earlier releases, and lists what a new release promises.
 
 usage: tests/released.py opens NORN RELEASE...   opens what each release stored, and compares the answers; then runs `lists`
-       tests/released.py lists NORN              asks for the long lists that 0.5.0 served with 512 MiB
-       tests/released.py flags NORN              lists commands and flags, for tests/surface
-       tests/released.py routes URL              lists the routes and parameters of a running server, for tests/surface
+       tests/released.py lists NORN              asks for long lists, which a process with 512 MiB must serve
+       tests/released.py flags NORN              lists commands and flags, to be added to tests/surface
+       tests/released.py routes URL              lists the routes and parameters of a running server, likewise
 
 A RELEASE is a folder with the data directories standalone.tar.zst and cluster.tar.zst. Beside them, standalone.json and
 cluster.json list the parameters of queries, each with the `data` that the release answered.

@@ -421,7 +421,7 @@ async fn the_dashboard_asks_for_what_is_there() {
     };
     let texts = alerts.iter().map(|alert| alert.expr.as_str()).chain([page]);
     let named = texts.flat_map(|text| text.split(|c| !is_of_name(c)).filter(is_checked));
-    // People keep the dashboards of earlier releases, and changed copies of them.
+    // People keep the dashboard of the last release, and changed copies of it.
     let earlier = promised("metrics.txt");
     let mut wanted: BTreeSet<&str> = queries().flat_map(|(expr, _)| metrics_of(expr)).chain(named).collect();
     wanted.extend(earlier.iter().map(String::as_str));

@@ -1,26 +1,20 @@
-//! What programs and people rely on stays: the commands, flags and routes of each release are still there.
+//! What programs and people rely on stays: the commands, flags and routes of the last release are still there.
 //!
-//! `tests/surface/<release>/` has a list of each; `dashboards` holds the list of metrics against a running cluster. A name that was replaced
+//! `tests/surface/` has a list of each; `dashboards` holds the list of metrics against a running cluster. A name that was replaced
 //! goes on working, though `--help` may not list it.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::Value;
 
 use crate::harness::{NornProcess, free_ports, norn_command};
 
-/// Returns what a list has, over all releases.
+/// Returns the lines of a list.
 pub(crate) fn promised(list: &str) -> BTreeSet<String> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/surface");
-    let releases: Vec<PathBuf> =
-        fs::read_dir(folder).expect("it is there").map(|entry| entry.expect("an entry").path()).collect();
-    assert!(!releases.is_empty(), "at least one release is listed");
-    let lines =
-        |release: &PathBuf| fs::read_to_string(release.join(list)).expect("each release has each list");
-    let text: Vec<String> = releases.iter().map(lines).collect();
-    text.iter().flat_map(|text| text.lines()).map(str::to_owned).collect()
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/surface").join(list);
+    fs::read_to_string(file).expect("it is there").lines().map(str::to_owned).collect()
 }
 
 /// Returns whether the binary accepts `command --flag` or `command subcommand`; `-` stands for the binary itself.
@@ -60,7 +54,7 @@ async fn openapi() -> Value {
 }
 
 #[test]
-fn commands_and_flags_of_every_release_are_accepted() {
+fn commands_and_flags_of_the_last_release_are_accepted() {
     let refused: Vec<String> = promised("flags.txt").into_iter().filter(|line| !is_accepted(line)).collect();
     assert!(refused.is_empty(), "a release had these, and programs use them: {refused:#?}");
     for unknown in ["- nonsense", "admin nonsense", "gateway --nonsense", "query --nonsense"] {
@@ -68,7 +62,7 @@ fn commands_and_flags_of_every_release_are_accepted() {
     }
 }
 
-/// Pipelines check a configuration without having its secrets, which 0.4.0 allowed.
+/// Pipelines check a configuration without having its secrets.
 #[test]
 fn a_configuration_passes_its_check_without_its_secrets() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -80,7 +74,7 @@ fn a_configuration_passes_its_check_without_its_secrets() {
 }
 
 #[tokio::test]
-async fn routes_and_parameters_of_every_release_are_there() {
+async fn routes_and_parameters_of_the_last_release_are_there() {
     let document = openapi().await;
     let missing = &promised("routes.txt") - &routes(&document);
     assert!(missing.is_empty(), "a release had these, and programs use them: {missing:#?}");

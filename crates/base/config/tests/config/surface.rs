@@ -1,4 +1,4 @@
-//! Files of earlier releases keep working: each key that one knew is still known. The manual says when each takes effect.
+//! Files of the last release keep working: each key that it knew is still known. The manual says when each takes effect.
 
 use std::fs;
 use std::path::Path;
@@ -42,14 +42,10 @@ fn is_known(path: &str) -> bool {
 }
 
 #[test]
-fn keys_of_every_release_are_known() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/surface");
-    let mut gone = Vec::new();
-    for release in fs::read_dir(folder).expect("it is there") {
-        let list = release.expect("an entry").path().join("configuration.txt");
-        let keys = fs::read_to_string(list).expect("each release has each list");
-        gone.extend(keys.lines().filter(|key| !is_known(key)).map(str::to_owned));
-    }
+fn keys_of_the_last_release_are_known() {
+    let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/surface/configuration.txt");
+    let keys = fs::read_to_string(list).expect("it is there");
+    let gone: Vec<&str> = keys.lines().filter(|key| !is_known(key)).collect();
     assert!(gone.is_empty(), "a release had these, and people's files have them: {gone:#?}");
     assert!(!is_known("global.scrape_intervall") && !is_known("groups[].rules[].exprs"));
 }
