@@ -242,8 +242,8 @@ export interface Cluster {
   name: string;
   externalLabels?: Labels;
   version: number;
-  /** What members may write; absent before release 0.2.0. */
-  level?: number;
+  /** What members may write. */
+  level: number;
   /** Why the level is not higher, where a higher one is to come. */
   nextLevel?: string;
   /** Present if the loss of one ingester would stop the cluster; a warning says why. */
@@ -327,9 +327,9 @@ export interface QueryOrigin {
 
 export interface AskedQuery {
   query: string;
-  /** The step of an instant query is 0. Queriers before 0.7.0 send neither range nor origin. */
-  range?: { start: string; end: string; stepMs: number };
-  origin?: QueryOrigin;
+  /** The step of an instant query is 0. */
+  range: { start: string; end: string; stepMs: number };
+  origin: QueryOrigin;
 }
 
 export interface ActiveQuery extends AskedQuery {
@@ -411,7 +411,7 @@ export interface RuleGroup {
   missingResults?: { start: string; end: string; reason: string }[];
   name: string;
   file: string;
-  /** Absent behind a querier of a release before 0.5.0 that reads several clusters. */
+  /** Absent if the querier does not know which cluster evaluates the group. */
   cluster?: GroupCluster;
   /** Absent if each rule reads its own cluster and those that it names. */
   scope?: 'own' | 'all';

@@ -145,3 +145,8 @@ export function plural(number: number, one: string, many = `${one}s`): string {
 export function letterOf(query: number): string {
   return String.fromCodePoint(65 + query);
 }
+
+/** Returns a text that sorts as the release does, so that 0.10.0 follows 0.9.0. */
+export function releaseOrder(release: string): string {
+  return release.replaceAll(/\d+/g, (digits) => digits.padStart(6, '0'));
+}

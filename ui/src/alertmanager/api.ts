@@ -71,8 +71,7 @@ export interface PlannedGroup {
   mutedBy: string[];
   lastLookAt: string | null;
   nextLookAt: string;
-  /** Missing from servers of earlier releases. */
-  failures?: Failure[];
+  failures: Failure[];
   alerts: Fate[];
 }
 
@@ -112,18 +111,10 @@ export async function askV2<T>(path: string, init: { method?: string; body?: unk
   return answer as T;
 }
 
-/** Creates or changes a silence. */
-export async function saveSilence(draft: SilenceDraft): Promise<void> {
-  if (draft.id !== undefined || draft.annotations?.[UNTIL_RESOLVED] !== 'true' || Date.parse(draft.startsAt) > Date.now()) {
-    return askV2('silences', { method: 'POST', body: draft });
-  }
-  // An Alertmanager before 0.9.0 would keep a new acknowledgement as an ordinary silence. It refuses an unset start, though.
-  try {
-    await askV2('silences', { method: 'POST', body: { ...draft, startsAt: UNSET_TIME } });
-  } catch (error) {
-    if (!(error instanceof ApiError && error.status === 422)) throw error;
-    throw new ApiError('Acknowledging needs an Alertmanager of Norn 0.9.0 or newer: create an ordinary silence, or finish the upgrade.', error.kind, error.status);
-  }
+/** Creates or changes a silence. A new acknowledgement that is due starts by the server's clock. */
+export function saveSilence(draft: SilenceDraft): Promise<void> {
+  const startsNow = draft.id === undefined && draft.annotations?.[UNTIL_RESOLVED] === 'true' && Date.parse(draft.startsAt) <= Date.now();
+  return askV2('silences', { method: 'POST', body: startsNow ? { ...draft, startsAt: UNSET_TIME } : draft });
 }
 
 /** Asks again and again, unless there is no Alertmanager here. */

@@ -71,7 +71,7 @@ function append<K, V>(lists: Map<K, V[]>, key: K, value: V): void {
 }
 
 export function isFailing(group: PlannedGroup): boolean {
-  return (group.failures ?? []).length > 0;
+  return group.failures.length > 0;
 }
 
 /** The plan is that of the group's last check, and a silence holds at once. */

@@ -26,7 +26,7 @@ function isAcknowledged({ state, by = [] }: Fate, knowledge: Knowledge): boolean
 
 /** Why the receiver does not know yet, and when it is tried again. */
 function Failures({ group }: { group: PlannedGroup }) {
-  return (group.failures ?? []).map(({ integration, reason, nextAttemptAt }) => (
+  return group.failures.map(({ integration, reason, nextAttemptAt }) => (
     <div key={integration}>
       {integration}: {reason}; next attempt {soon(Date.parse(nextAttemptAt ?? group.nextLookAt))}
     </div>

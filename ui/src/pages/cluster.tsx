@@ -4,7 +4,7 @@ import { Switch, TextInput } from '@mantine/core';
 import { type ReactNode, useRef, useState } from 'react';
 
 import { type Cluster, type IngesterHealth, type Member, type Replica, type Shard, useApi } from '../api';
-import { bytes, count, seconds, time } from '../format';
+import { bytes, count, releaseOrder, seconds, time } from '../format';
 import { Answered, Bar, Card, type Column, DataTable, Empty, Notice, Page, Pill, Stats } from '../parts';
 
 const EVERY_MS = 2000;
@@ -150,7 +150,7 @@ function Overview({ told }: { told: Cluster }) {
           ['Series in heads', count(series)],
           ['Control leader', control ? <>{control.name} <small>term {control.term}</small></> : <span style={{ color: 'var(--bad)' }}>none</span>],
           ['Control state', <>version {count(told.version)}</>],
-          ['Cluster level', <>{told.level ?? 0} {told.nextLevel && <small>{told.nextLevel}</small>}</>],
+          ['Cluster level', <>{told.level} {told.nextLevel && <small>{told.nextLevel}</small>}</>],
         ]}
       />
       <div role="status" aria-live="polite" className="visually-hidden">
@@ -185,7 +185,7 @@ function Members({ told }: { told: Cluster }) {
       cell: (member) => (member.role === 'ingester' ? `leads ${leads(member.node)} of ${holds(member.node)}` : ''),
       sort: (member) => leads(member.node),
     },
-    { title: 'Release', cell: (member) => member.release ?? '', sort: (member) => member.release ?? '' },
+    { title: 'Release', cell: (member) => member.release ?? '', sort: (member) => releaseOrder(member.release ?? '') },
     { title: 'HTTP', cell: (member) => <span className="mono">{member.httpAddress}</span> },
     { title: 'gRPC', cell: (member) => <span className="mono">{member.grpcAddress}</span> },
   ];

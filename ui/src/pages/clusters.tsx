@@ -3,7 +3,7 @@
 import { Link } from 'react-router';
 
 import { type KnownCluster, useClusters } from '../clusters/known';
-import { duration, seconds, time } from '../format';
+import { duration, releaseOrder, seconds, time } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, Notice, Page, Pill } from '../parts';
 
 /** From this round trip on a cluster is called slow: the far side of the earth answers within it. */
@@ -49,7 +49,7 @@ const COLUMNS: Column<KnownCluster>[] = [
     cell: ({ startMs }) => (startMs ? <span className="nowrap">{time(startMs)}</span> : 'not known yet'),
     sort: ({ startMs }) => startMs ?? 0,
   },
-  { title: 'Release', cell: ({ release }) => release ?? '', sort: ({ release }) => release ?? '' },
+  { title: 'Release', cell: ({ release }) => release ?? '', sort: ({ release }) => releaseOrder(release ?? '') },
 ];
 
 const BY: Column<KnownCluster> = { title: 'Via', cell: ({ by }) => by && `querier ${by}`, sort: ({ by }) => by ?? '' };

@@ -23,7 +23,7 @@ export default function QueriesPage() {
   const blocked = useBlocks();
   const [toBlock, setToBlock] = useState<BlockTarget | null>(null);
   const blockButton = ({ origin }: AskedQuery, target: BlockTarget) =>
-    blocked && (origin?.throughHub ? 'block it at the hub' : <Button size="compact-sm" variant="default" onClick={() => setToBlock(target)}>Block…</Button>);
+    blocked && (origin.throughHub ? 'block it at the hub' : <Button size="compact-sm" variant="default" onClick={() => setToBlock(target)}>Block…</Button>);
   const columns: Column<ActiveQuery>[] = [
     { title: 'Query', cell: (query) => <span className="mono"><Long text={query.query} /></span> },
     { title: 'From', cell: (query) => describeOrigin(query) },
@@ -71,13 +71,13 @@ export default function QueriesPage() {
         )}
       </Answered>
       {blocked && blocked.blocks.length > 0 && <BlockedQueries blocks={blocked.blocks} />}
-      <Costs by="origin" action={blocked && ((cost) => blockButton(cost, cost.origin?.dashboard ? { ...cost.origin, query: '' } : { query: cost.query }))} />
+      <Costs by="origin" action={blocked && ((cost) => blockButton(cost, cost.origin.dashboard ? { ...cost.origin, query: '' } : { query: cost.query }))} />
       <Costs by="query" action={blocked && ((cost) => blockButton(cost, { query: cost.query }))} />
     </Page>
   );
 }
 
-function describeOrigin({ origin = {} }: AskedQuery, users = [origin.user]): string {
+function describeOrigin({ origin }: AskedQuery, users = [origin.user]): string {
   const { dashboard, panel, ruleGroup, throughHub } = origin;
   const names = [dashboard && `dashboard ${dashboard}`, panel && `panel ${panel}`, ruleGroup && `rule group ${ruleGroup}`, ...users];
   return [...names, throughHub && 'through a hub'].filter(Boolean).join(', ');
@@ -85,12 +85,13 @@ function describeOrigin({ origin = {} }: AskedQuery, users = [origin.user]): str
 
 /** Returns the link that explains a query at its own times. An instant query becomes a range with one step. */
 function explainLink({ query, range }: AskedQuery): string {
-  const params = new URLSearchParams({ 'g0.expr': query, 'g0.tab': 'explain' });
-  if (range) {
-    params.set('g0.end_input', range.end.replace('Z', ''));
-    params.set('g0.range_input', duration(Date.parse(range.end) - Date.parse(range.start) || 1));
-    params.set('g0.step_input', String(range.stepMs / 1000 || 1));
-  }
+  const params = new URLSearchParams({
+    'g0.expr': query,
+    'g0.tab': 'explain',
+    'g0.end_input': range.end.replace('Z', ''),
+    'g0.range_input': duration(Date.parse(range.end) - Date.parse(range.start) || 1),
+    'g0.step_input': String(range.stepMs / 1000 || 1),
+  });
   return `/query?${params}`;
 }
 

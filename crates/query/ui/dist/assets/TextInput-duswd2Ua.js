@@ -1,1 +1,0 @@
-import{mt as e,vt as t}from"./index-CPB2A5RX.js";import{t as n}from"./InputBase-DwTXeVw8.js";import{M as r}from"./api-CGBD_ybK.js";var i=r(),a=e(e=>{let r=t([`Input`,`InputWrapper`,`TextInput`],null,e);return(0,i.jsx)(n,{component:`input`,...r,__staticSelector:`TextInput`})});a.classes=n.classes,a.displayName=`@mantine/core/TextInput`;export{a as t};
