@@ -118,7 +118,7 @@ impl NotifierStore for ClusterStore {
     }
 
     fn level(&self) -> ClusterLevel {
-        self.session.known_state().map_or(ClusterLevel::FIRST, |state| state.level)
+        self.session.known_state().map_or(ClusterLevel::MINIMUM, |state| state.level)
     }
 
     async fn may_notify(&self) -> bool {

@@ -6,8 +6,6 @@
 //! 3. [`GroupAlerts::send_alerts`] passes the alerts that are due on (`notices`). Built-in notifiers read them from the alert state instead.
 //! 4. The alerts of a rule that leaves the group expire, unless another group continues them (`moved`). Those of a group that vanished
 //!    together with its ruler are removed later (`abandoned`).
-//!
-//! Below the cluster level that introduces the alert state, alerts exist only in this process.
 
 mod abandoned;
 pub(crate) mod alert_copy;
@@ -25,7 +23,7 @@ use std::sync::Arc;
 
 use alertmanager_state::{AlertmanagerCommand, PostedAlert as NotifiedAlert};
 use alerts::{AlertCommand, AlertState, GroupRight, ReadClusters, RuleAlert, RuleChange, RuleId};
-use cluster::{ClusterLevel, StateError};
+use cluster::StateError;
 use config::rules::AlertingRule;
 use futures::{StreamExt, TryStreamExt};
 use model::{Epoch, LabelSet, TimeRange, TimestampMs};
@@ -85,10 +83,8 @@ pub(crate) struct OwnedAlerts {
     rules: BTreeMap<RuleId, OwnedRule>,
     /// The time before the takeover in which no ruler is known to have run.
     gap: Option<TimeRange>,
-    /// The epoch of the lease under which they are complete.
+    /// The epoch of the lease under which the group was taken over in the alert state.
     epoch: Option<Epoch>,
-    /// Whether the group was taken over in the alert state with that epoch.
-    is_in_state: bool,
 }
 
 /// A rule's alerts after an evaluation.
@@ -168,26 +164,8 @@ impl GroupAlerts {
         }
     }
 
-    fn has_alert_state(&self) -> bool {
-        self.session.state().level >= ClusterLevel::ALERT_STATE
-    }
-
     fn right(&self) -> GroupRight {
         GroupRight { group: self.group.lease(), epoch: self.owned.epoch.unwrap_or_default() }
-    }
-
-    async fn take_state(&self, epoch: Epoch, at_ms: TimestampMs) -> Result<(), SessionError> {
-        let right = GroupRight { group: self.group.lease(), epoch };
-        self.session.change_alerts(&AlertCommand::Take { right, at_ms }).await
-    }
-
-    /// Takes the group in the alert state, if the cluster level has risen only since this ruler took its lease.
-    async fn enter_state(&mut self) -> Result<(), SessionError> {
-        if !self.owned.is_in_state {
-            self.take_state(self.right().epoch, TimestampMs::now()).await?;
-            self.owned.is_in_state = true;
-        }
-        Ok(())
     }
 
     /// Notes what the next result of a loaded rule is known to lack: the clusters that are not in `read`, and the
@@ -272,15 +250,11 @@ impl GroupAlerts {
 
     /// Commits the changes to a rule's alerts that the alert state does not have yet. Returns for how many it has no room.
     async fn commit(
-        &mut self,
+        &self,
         id: RuleId,
         alerts: &SharedAlerts,
         eval_ms: TimestampMs,
     ) -> Result<usize, RulerError> {
-        if !self.owned.is_in_state && !self.has_alert_state() {
-            return Ok(0);
-        }
-        self.enter_state().await.map_err(commit_error)?;
         report_ends(&self.session, &self.settings, &self.group.name, alerts).await.map_err(commit_error)?;
         let change = if self.are_annotations_due(eval_ms) {
             alerts.lock().changes_and_annotations(id)
@@ -341,9 +315,6 @@ impl GroupAlerts {
         } else {
             EVAL_TIMES_COMMIT_INTERVAL_MS
         };
-        if !self.owned.is_in_state {
-            return Ok(());
-        }
         self.commit_removed_rules(eval_ms).await?;
         // The next ruler does not count the time since the last committed evaluation towards `for`. So each evaluation
         // is committed while an alert is pending.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use access::NamespaceOwner;
 use alerts::ReadClusters;
-use cluster::{ClusterLevel, MemberRole, rendezvous};
+use cluster::{MemberRole, rendezvous};
 use config::rules::{PartialResponse, RuleConfig, RuleReads, RuleScope};
 use model::varint::ByteCursor;
 use model::{ErrorKind, FloatHistogram, LabelSet, SampleValue, TimeRange, TimestampMs};
@@ -23,7 +23,7 @@ use proto::query::{
 use session::{KnownSession, PeerPath};
 use storage::{MemoryPool, ReaderClass};
 use tokio::time::{Instant, timeout_at};
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 use tracing::warn;
 
 use crate::RulerError;
@@ -123,7 +123,7 @@ impl LiveQueriers {
             time_ms: time_ms.0,
             scope: self.scope().into(),
             partial_response: self.reads.partial_response == Some(PartialResponse::Warn),
-            tenant: self.tenant()?,
+            tenant: self.tenant(),
             continuing,
         };
         let answer = self.ask_in_turn(query, |channel| async move {
@@ -150,7 +150,7 @@ impl LiveQueriers {
         let request = &MissingRequest {
             rules,
             scope: self.scope().into(),
-            tenant: self.tenant()?,
+            tenant: self.tenant(),
             time_ms: TimestampMs::now().0,
         };
         let answer = self.ask_in_turn("", |channel| async move {
@@ -170,7 +170,7 @@ impl LiveQueriers {
         let request = &InputRequest {
             query: query.to_owned(),
             scope: self.scope().into(),
-            tenant: self.tenant()?,
+            tenant: self.tenant(),
             start_ms: evaluations.start.0 - group.query_offset_ms,
             end_ms: evaluations.end.0 - group.query_offset_ms,
             step_ms: group.interval_ms,
@@ -191,7 +191,7 @@ impl LiveQueriers {
     ) -> Result<HashSet<LabelSet>, RulerError> {
         let TimeRange { start, end } = evaluation_span(time_ms, group.interval_ms);
         let metrics = list_recorded_metrics(group);
-        let request = &StoredRequest { metrics, tenant: self.tenant()?, start_ms: start.0, end_ms: end.0 };
+        let request = &StoredRequest { metrics, tenant: self.tenant(), start_ms: start.0, end_ms: end.0 };
         let answer = self
             .ask_in_turn("", |channel| async move { catch_up_client(channel).stored(request.clone()).await });
         let (address, response) = answer.await?;
@@ -218,10 +218,6 @@ impl LiveQueriers {
         for address in self.preferred_addresses() {
             let status = match self.ask_one(&address, deadline, &call).await {
                 Ok(response) => return Ok((address, response.into_inner())),
-                // During an upgrade, another querier may know the method, or this one will soon.
-                Err(status) if status.code() == Code::Unimplemented => {
-                    Status::unavailable("this querier runs an earlier release")
-                }
                 Err(status) => status,
             };
             let kind = kind_of_status(&status);
@@ -251,17 +247,10 @@ impl LiveQueriers {
     }
 
     /// Returns what a tenant's rules are restricted to; `None` for rules that may read everything.
-    fn tenant(&self) -> Result<Option<RuleTenant>, RulerError> {
-        let Some(owner) = &self.owner else { return Ok(None) };
-        let Some(scope) = owner.readable.limited() else { return Ok(None) };
-        // An older querier would ignore the restriction, and answer with the series of all tenants.
-        if self.session.state().level < ClusterLevel::TENANTS {
-            let message =
-                "rules of tenants need cluster level 4: finish the upgrade (norn admin level)".to_owned();
-            return Err(RulerError::Query { kind: ErrorKind::Unavailable, message });
-        }
-        let values = scope.values().iter().cloned().collect();
-        Ok(Some(RuleTenant { name: owner.tenant.clone(), label: owner.label.clone(), values }))
+    fn tenant(&self) -> Option<RuleTenant> {
+        let owner = self.owner.as_ref()?;
+        let values = owner.readable.limited()?.values().iter().cloned().collect();
+        Some(RuleTenant { name: owner.tenant.clone(), label: owner.label.clone(), values })
     }
 
     fn preferred_addresses(&self) -> Vec<String> {

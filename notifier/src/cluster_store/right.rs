@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alertmanager_state::AlertmanagerCommand;
-use cluster::{ClusterLevel, ControlState};
+use cluster::ControlState;
 use model::TimestampMs;
 use session::{HeldLease, NOTIFIER_LEASE};
 use tokio::sync::watch;
@@ -17,18 +17,11 @@ use super::ClusterStore;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long to wait without a change before checking again whether the lease is free.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a newly bootstrapped cluster may take to reach its level.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl ClusterStore {
     /// Takes the right whenever it is free, and notes when it is lost. Runs until it is dropped.
     pub(super) async fn keep_right(&self) {
         let mut states = self.session.wait_joined().await.watch();
-        let is_ready = |state: &Arc<ControlState>| state.level >= ClusterLevel::ALERT_STATE;
-        if timeout(BOOTSTRAP_TIMEOUT, states.wait_for(is_ready)).await.is_err() {
-            let needed = ClusterLevel::ALERT_STATE;
-            warn!(%needed, "notifications paused until the cluster level is high enough: see norn admin level");
-        }
         loop {
             if let Some(lease) = self.take_right(&mut states).await {
                 info!("notification lease acquired; this process notifies");
@@ -49,13 +42,8 @@ impl ClusterStore {
     /// Takes the lease if it is free, and waits until the view shows all commits of its last holder.
     async fn take_right(&self, states: &mut watch::Receiver<Arc<ControlState>>) -> Option<HeldLease> {
         let membership = self.session.membership()?;
-        let is_open = {
-            let state = states.borrow_and_update();
-            let is_others =
-                state.leases.get(NOTIFIER_LEASE).is_some_and(|lease| lease.holder != membership.node);
-            state.level >= ClusterLevel::ALERT_STATE && !is_others
-        };
-        if !is_open {
+        let holder = states.borrow_and_update().leases.get(NOTIFIER_LEASE).map(|lease| lease.holder);
+        if holder.is_some_and(|holder| holder != membership.node) {
             return None;
         }
         let lease = match self.session.take_lease(NOTIFIER_LEASE).await {

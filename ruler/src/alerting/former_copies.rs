@@ -32,7 +32,7 @@ impl GroupAlerts {
     /// Begins to remove the copies of a rule's alerts, once under each lease. The rule's own must be committed.
     pub(super) fn remove_former_copies(&mut self, id: RuleId, name: RuleId, alerts: &SharedAlerts) {
         let Some(rule) = self.owned.rules.get_mut(&id) else { return };
-        if !self.owned.is_in_state || std::mem::replace(&mut rule.has_checked_copies, true) {
+        if std::mem::replace(&mut rule.has_checked_copies, true) {
             return;
         }
         let removal = CopyRemoval {

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::{AlertCommand, AlertingState, FoundAlert, GroupAlertState, GroupRight, RuleAlertState, RuleId};
-use cluster::ClusterLevel;
 use model::{LabelSet, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use service::chain;
@@ -208,9 +207,6 @@ impl GroupAlerts {
         found: &[FoundAlert],
         text_memory: &TextMemory,
     ) -> Result<(), RulerError> {
-        if !self.owned.is_in_state {
-            return Ok(());
-        }
         for former in self.former.find(name, &self.session).await {
             let now_ms = TimestampMs::now();
             if now_ms.ms_since(former.touched_ms) > self.settings.times.outage_tolerance_ms {
@@ -240,12 +236,11 @@ impl GroupAlerts {
 
     /// Gives the alerts of removed rules an end; the next evaluation updates the alert state.
     pub(crate) fn expire_removed_rules(&self) {
-        let can_expire =
-            self.owned.is_in_state && self.session.state().level >= ClusterLevel::HEARTBEAT_LIFETIME;
         let end_ms = TimestampMs::now() + self.expiry_delay_ms();
         for (_, state) in self.list_removed_rules() {
-            let RuleState::Loaded(alerts) = state else { continue };
-            if can_expire { alerts.lock().expire_at(end_ms) } else { alerts.lock().clear() }
+            if let RuleState::Loaded(alerts) = state {
+                alerts.lock().expire_at(end_ms);
+            }
         }
     }
 
@@ -310,7 +305,7 @@ impl GroupAlerts {
 
     /// Lets the alerts of a removed group expire. Returns whether the group stays in the alert state, for [`GroupAlerts::drop_expired`].
     pub(crate) async fn retire(&mut self, owned: OwnedAlerts) -> bool {
-        if owned.epoch.is_none() || !self.has_alert_state() {
+        if owned.epoch.is_none() {
             return false;
         }
         self.owned = owned;
@@ -333,8 +328,6 @@ impl GroupAlerts {
         if !self.owned.rules.is_empty() {
             return Ok(true);
         }
-        // A group that was begun before the level rose may be in the state only for its progress, or not at all.
-        self.enter_state().await.map_err(commit_error)?;
         self.session
             .change_alerts(&AlertCommand::Drop { right: self.right() })
             .await

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::{AlertCommand, AlertNotice, AlertState, GroupRight, RuleOptions};
-use cluster::{ClusterLevel, LeaseFence};
+use cluster::LeaseFence;
 use config::rules::AlertingRule;
 use model::{Epoch, LabelSet, TimestampMs};
 use proto::timers::{LEASE, UNRENEWED_ALERT_MS, USABLE_LEASE, fits};
@@ -62,15 +62,13 @@ impl GroupNotices {
     pub(crate) fn options(&self, (index, rule): (usize, &AlertingRule)) -> RuleOptions {
         let ms = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
         let inputs = &self.group.inputs.rules[index];
-        let has_lifetime =
-            inputs.is_heartbeat && self.session.state().level >= ClusterLevel::HEARTBEAT_LIFETIME;
         RuleOptions {
             for_ms: ms(rule.for_ms),
             keep_firing_for_ms: ms(rule.keep_firing_for_ms),
             limit: self.group.limit,
             interval_ms: self.group.interval_ms,
             ranges_ms: inputs.ranges_ms.clone(),
-            lifetime_ms: has_lifetime.then(|| self.settings.times.validity_ms(self.group.interval_ms)),
+            lifetime_ms: inputs.is_heartbeat.then(|| self.settings.times.validity_ms(self.group.interval_ms)),
         }
     }
 
@@ -120,9 +118,6 @@ impl GroupNotices {
 
     /// Shows in the alert state that the group has a ruler now.
     pub(crate) async fn renew_in_state(&self, epoch: Epoch) {
-        if self.session.state().level < ClusterLevel::ALERT_STATE {
-            return;
-        }
         let right = GroupRight { group: self.group.lease(), epoch };
         if let Err(error) =
             self.session.change_alerts(&AlertCommand::Take { right, at_ms: TimestampMs::now() }).await

@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use alerts::{AlertCommand, AlertState, RecordingProgress, RuleAlerts, RuleId};
-use cluster::ClusterLevel;
+use alerts::{AlertCommand, AlertState, GroupRight, RecordingProgress, RuleAlerts, RuleId};
 use model::{Epoch, LabelSet, TimestampMs};
 use service::chain;
 use session::SessionError;
@@ -14,7 +13,7 @@ use storage::{MemoryPool, ReaderClass};
 use tracing::warn;
 
 use super::owned_rule::{OwnedRule, RuleState, load_in_parts};
-use super::{GroupAlerts, OwnedAlerts, namesakes};
+use super::{GroupAlerts, OwnedAlerts};
 use crate::RulerError;
 use crate::group::memory::estimate_loaded_bytes;
 use crate::status::AlertCounts;
@@ -29,29 +28,23 @@ impl GroupAlerts {
         epoch: Epoch,
     ) -> Result<Option<RecordingProgress>, SessionError> {
         self.gaps.inherit(&self.session).await;
-        let mut owned = OwnedAlerts { epoch: Some(epoch), ..OwnedAlerts::default() };
-        let mut progress = None;
-        // A group without alerting rules may have had some, and has its progress in the alert state.
-        let has_alerts = namesakes::list_alerting(&self.group).next().is_some();
-        if self.has_progress() || (has_alerts && self.has_alert_state()) {
-            let lease = self.group.lease();
-            owned.gap = self.gaps.find_unwatched(&self.session.read_group_times(&lease).await?);
-            // The gap stays visible in the state, since yet another ruler may get the group before its first evaluation.
-            self.take_state(epoch, owned.gap.map_or_else(TimestampMs::now, |gap| gap.start)).await?;
-            let known = self.former.alert_state.read_if_followed().await.unwrap_or_default();
-            // Only a read after the take is sure to have all commands of the former holder.
-            let state = self.session.read_alerts(&lease, &known).await?;
-            owned.rules = state.rules().iter().map(|(id, rule)| (*id, OwnedRule::from_state(rule))).collect();
-            owned.is_in_state = true;
-            progress = state.progress();
-        }
-        self.owned = owned;
+        let lease = self.group.lease();
+        let gap = self.gaps.find_unwatched(&self.session.read_group_times(&lease).await?);
+        // The gap stays visible in the state, since yet another ruler may get the group before its first evaluation.
+        let at_ms = gap.map_or_else(TimestampMs::now, |gap| gap.start);
+        let right = GroupRight { group: lease.clone(), epoch };
+        self.session.change_alerts(&AlertCommand::Take { right, at_ms }).await?;
+        let known = self.former.alert_state.read_if_followed().await.unwrap_or_default();
+        // Only a read after the take is sure to have all commands of the former holder.
+        let state = self.session.read_alerts(&lease, &known).await?;
+        let rules = state.rules().iter().map(|(id, rule)| (*id, OwnedRule::from_state(rule))).collect();
+        self.owned = OwnedAlerts { rules, gap, epoch: Some(epoch) };
         self.assign_ids();
-        Ok(progress)
+        Ok(state.progress())
     }
 
     /// Commits where the next ruler continues, and that the group was watched until now.
-    pub(crate) async fn hand_over(&mut self, progress: Option<RecordingProgress>) {
+    pub(crate) async fn hand_over(&self, progress: Option<RecordingProgress>) {
         self.commit_progress(progress).await;
         let mut rules = self.owned.rules.values();
         let has_alerts =
@@ -64,23 +57,16 @@ impl GroupAlerts {
     }
 
     /// Commits the group's progress, if there is any. After a failure, a successor may take finished evaluations for missed.
-    pub(crate) async fn commit_progress(&mut self, progress: Option<RecordingProgress>) {
-        let Some(progress) = progress.filter(|_| self.has_progress()) else { return };
-        let commit = async {
-            self.enter_state().await?;
-            self.session.change_alerts(&AlertCommand::Progress { right: self.right(), progress }).await
-        };
-        if let Err(error) = commit.await {
+    pub(crate) async fn commit_progress(&self, progress: Option<RecordingProgress>) {
+        let Some(progress) = progress else { return };
+        let command = AlertCommand::Progress { right: self.right(), progress };
+        if let Err(error) = self.session.change_alerts(&command).await {
             warn!(
                 lease = self.group.lease(),
                 error = chain(&error),
                 "cannot save the progress of a rule group"
             );
         }
-    }
-
-    fn has_progress(&self) -> bool {
-        self.session.state().level >= ClusterLevel::RECORDING_PROGRESS
     }
 
     /// Loads the rules that fit, the smallest first. Returns the series of their alerts by rule index; removed rules have none.

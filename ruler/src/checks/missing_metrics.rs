@@ -8,7 +8,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::ClusterLevel;
 use tokio::sync::Semaphore;
 use tracing::info;
 
@@ -46,9 +45,6 @@ impl MetricCheck {
         let interval = Duration::from_millis(self.group.interval_ms as u64).min(INTERVAL_MAX);
         // New rules often come together with their targets, which need a scrape first.
         tokio::time::sleep(interval).await;
-        while self.queriers.session.state().level < ClusterLevel::MISSING_METRICS {
-            tokio::time::sleep(interval).await;
-        }
         let indexes = Vec::from_iter(0..self.group.rules.len());
         loop {
             for round in 0..ROUNDS_PER_FULL_CHECK {

@@ -85,8 +85,7 @@ impl GroupEndings {
         if ending.known_series.is_empty() && ending.rules_to_look_up.is_empty() {
             return;
         }
-        let delay =
-            marker_delay(&self.session.state(), successor_ms, self.group.interval_ms, TimestampMs::now());
+        let delay = marker_delay(successor_ms, self.group.interval_ms, TimestampMs::now());
         let task = self.clone().wait_and_end(ending, delay);
         let shutdown = self.context.shutdown();
         self.context.spawn(format!("staleness markers of rule group {}", self.group.key()), async move {
@@ -111,9 +110,8 @@ impl GroupEndings {
         }
     }
 
-    async fn wait_and_end(self, ending: PendingEnding, delay: Option<Duration>) {
+    async fn wait_and_end(self, ending: PendingEnding, mut delay: Duration) {
         let PendingEnding { known_series: mut series, rules_to_look_up, end_ms } = ending;
-        let Some(mut delay) = delay else { return self.end_now(series, end_ms).await };
         // The ruler that should have a renamed group may not know it yet.
         if live_rulers(&self.session.state()).len() > 1 {
             delay += TAKE_LATER_GRACE;

@@ -17,7 +17,7 @@ pub(crate) async fn ask_others(session: &KnownSession) -> Vec<GroupsResponse> {
     ask_all(session, GroupsRequest { without_alerts: true, ..GroupsRequest::default() }).await
 }
 
-/// Returns what those that answer in time know about failed recording rules. Releases before 0.8.0 know nothing.
+/// Returns what those that answer in time know about failed recording rules.
 pub(crate) async fn ask_for_recordings(session: &KnownSession) -> Vec<RecordingOutcome> {
     let request = GroupsRequest { without_alerts: true, alert_limit: None, only_recordings: true };
     ask_all(session, request).await.into_iter().flat_map(|response| response.recordings).collect()

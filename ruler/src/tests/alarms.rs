@@ -14,7 +14,6 @@ use super::support::{RulerBench, pass_seconds, stop, until};
 #[tokio::test(start_paused = true)]
 async fn an_alarm_stays_undecided_until_the_next_ruler_has_evaluated_the_group() {
     let bench = RulerBench::new("groups: [{name: g, interval: 3m, rules: [{alert: A, expr: up}]}]").await;
-    bench.raise_level().await;
     let is_broken = Arc::new(AtomicBool::new(true));
     let fails = Arc::clone(&is_broken);
     bench
@@ -68,7 +67,6 @@ async fn reports_stall(observer: &KnownSession) -> bool {
 async fn the_time_before_the_first_join_does_not_count_as_a_stall() {
     // Without a querier, no result resets the timer.
     let bench = RulerBench::new("groups: [{name: g, interval: 2s, rules: [{alert: A, expr: up}]}]").await;
-    bench.raise_level().await;
     let start = Box::pin(bench.start("ruler"));
     let ((), (_context, _ruler)) = futures::join!(bench.cut_off_control(70), start);
     let observer = bench.control.session(MemberRole::Alertmanager, "observer").await;
@@ -80,7 +78,6 @@ async fn the_time_before_the_first_join_does_not_count_as_a_stall() {
 #[tokio::test(start_paused = true)]
 async fn a_ruler_that_keeps_losing_its_membership_reports_a_stall() {
     let bench = RulerBench::new("groups: [{name: g, interval: 2s, rules: [{alert: A, expr: up}]}]").await;
-    bench.raise_level().await;
     let (_context, _ruler) = bench.start("ruler").await;
     let observer = bench.control.session(MemberRole::Alertmanager, "observer").await;
     pass_seconds(5).await;

@@ -30,7 +30,6 @@ fn active_at(ruler: &RulerRole) -> Option<i64> {
 async fn an_alert_is_stored_and_told_and_outlives_its_ruler() {
     let mut bench = RulerBench::new(ONE_ALERT).await;
     bench.add_querier("q", |_, _| Ok(vec![(set(&[("__name__", "up"), ("instance", "a:1")]), 0.0)])).await;
-    bench.raise_level().await;
     let mut notified = bench.add_alertmanager();
     let (first, ruler) = bench.start("r0").await;
     bench
@@ -60,7 +59,6 @@ async fn an_alert_is_stored_and_told_and_outlives_its_ruler() {
 async fn a_new_ruler_lists_the_firing_alerts_before_it_evaluates() {
     let mut bench = RulerBench::new(&ONE_ALERT.replace("name: g", "name: g\n  interval: 20s")).await;
     bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 0.0)])).await;
-    bench.raise_level().await;
     let (first, _ruler) = bench.start("r0").await;
     bench.find(|event| matches!(event, RulerEvent::Wrote(..)).then_some(())).await;
     stop(first).await;
@@ -72,28 +70,23 @@ async fn a_new_ruler_lists_the_firing_alerts_before_it_evaluates() {
 
 #[tokio::test(start_paused = true)]
 async fn an_alert_outlives_a_change_of_its_group() {
-    for is_in_state in [true, false] {
-        let mut bench = RulerBench::new(ONE_ALERT).await;
-        bench.add_querier("q", |_, _| Ok(vec![(set(&[("instance", "a:1")]), 0.0)])).await;
-        bench.alerts.times.resend_delay_ms = 20;
-        if is_in_state {
-            bench.raise_level().await;
-        }
-        let (context, ruler) = bench.start("r").await;
-        let series = r#"ALERTS{alertname="Down", alertstate="firing", instance="a:1", severity="page"}"#;
-        bench.wrote(series, false).await;
-        let active_at_ms = active_at(&ruler);
-        assert!(active_at_ms.is_some());
-        bench.replace(&ruler, &format!("{ONE_ALERT}  - record: more\n    expr: up\n"));
-        bench.wrote(r#"more{instance="a:1"}"#, false).await;
-        assert_eq!(active_at(&ruler), active_at_ms);
-        bench.replace(&ruler, "groups: []\n");
-        bench.wrote(series, true).await;
-        until(|| bench.control.alerts() == 0 && bench.control.state().leases.is_empty()).await;
-        let ends = bench.control.notified().alerts().count();
-        assert_eq!(ends, usize::from(is_in_state), "whoever notifies later can tell the end");
-        stop(context).await;
-    }
+    let mut bench = RulerBench::new(ONE_ALERT).await;
+    bench.add_querier("q", |_, _| Ok(vec![(set(&[("instance", "a:1")]), 0.0)])).await;
+    bench.alerts.times.resend_delay_ms = 20;
+    let (context, ruler) = bench.start("r").await;
+    let series = r#"ALERTS{alertname="Down", alertstate="firing", instance="a:1", severity="page"}"#;
+    bench.wrote(series, false).await;
+    let active_at_ms = active_at(&ruler);
+    assert!(active_at_ms.is_some());
+    bench.replace(&ruler, &format!("{ONE_ALERT}  - record: more\n    expr: up\n"));
+    bench.wrote(r#"more{instance="a:1"}"#, false).await;
+    assert_eq!(active_at(&ruler), active_at_ms);
+    bench.replace(&ruler, "groups: []\n");
+    bench.wrote(series, true).await;
+    until(|| bench.control.alerts() == 0 && bench.control.state().leases.is_empty()).await;
+    let ends = bench.control.notified().alerts().count();
+    assert_eq!(ends, 1, "whoever notifies later can tell the end");
+    stop(context).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,7 +119,6 @@ async fn an_evaluation_that_outlasts_the_validity_of_a_notice_ends_only_watchdog
         bench.alerts.times.resend_delay_ms = 1_000;
         bench.query_delay = Duration::from_secs(5);
         bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 0.0)])).await;
-        bench.raise_level().await;
         let mut notified = bench.add_alertmanager();
         let (context, _ruler) = bench.start("r").await;
         for _ in 0..5 {
@@ -149,7 +141,6 @@ async fn an_alert_follows_its_rule_to_another_group() {
         bench
             .add_querier("q", |query, _| Ok(Vec::from_iter((query == "up == 0").then(|| (set(&[]), 0.0)))))
             .await;
-        bench.raise_level().await;
         let (context, ruler) = bench.start("r").await;
         until(|| active_at(&ruler).is_some()).await;
         let active_at_ms = active_at(&ruler);
@@ -167,7 +158,6 @@ async fn a_rule_that_is_added_before_its_equal_is_deleted_continues_its_alerts()
         ["old", "new"].map(|name| format!("{{name: {name}, rules: [{{alert: A, expr: up, for: 20s}}]}}"));
     let bench = RulerBench::new(&format!("groups: [{old}]")).await;
     bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 0.0)])).await;
-    bench.raise_level().await;
     let (context, ruler) = bench.start("r").await;
     until(|| ruler.groups()[0].rules[0].state() == "firing").await;
     let active_at_ms = active_at(&ruler);
@@ -184,7 +174,6 @@ async fn a_stop_does_not_count_towards_for_but_a_hand_over_does() {
     let bench =
         RulerBench::new("groups: [{name: g, interval: 10s, rules: [{alert: A, expr: up, for: 1m}]}]").await;
     bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 0.0)])).await;
-    bench.raise_level().await;
     let (first, first_ruler) = bench.start("r0").await;
     until(|| active_at(&first_ruler).is_some()).await;
     let active_at_ms = active_at(&first_ruler).expect("it is pending");
@@ -215,7 +204,6 @@ async fn an_alert_that_ended_in_a_gap_beyond_the_tolerance_is_not_sent_as_firing
     bench
         .add_querier("q", move |_, time_ms| Ok(Vec::from_iter((time_ms < end_ms).then(|| (set(&[]), 0.0)))))
         .await;
-    bench.raise_level().await;
     let (first, ruler) = bench.start("r0").await;
     until(|| active_at(&ruler).is_some()).await;
     stop(first).await;
@@ -232,7 +220,6 @@ async fn an_alert_that_ended_in_a_gap_beyond_the_tolerance_is_not_sent_as_firing
 async fn a_group_that_was_renamed_while_no_ruler_ran_keeps_no_copy_of_its_alert() {
     let bench = RulerBench::new(ONE_ALERT).await;
     bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 0.0)])).await;
-    bench.raise_level().await;
     let (first, ruler) = bench.start("r0").await;
     until(|| active_at(&ruler).is_some()).await;
     let active_at_ms = active_at(&ruler);
@@ -258,7 +245,6 @@ async fn an_alert_is_held_after_a_time_without_any_ruler() {
             Ok(Vec::from_iter(present.load(Ordering::Relaxed).then(|| (set(&[]), 0.0))))
         })
         .await;
-    bench.raise_level().await;
     let (first, ruler) = bench.start("r0").await;
     until(|| active_at(&ruler).is_some()).await;
     let active_at_ms = active_at(&ruler);
@@ -329,7 +315,6 @@ async fn alerts_follow_their_rules_among_namesakes() {
                 Ok(Vec::from_iter((disk != "q").then(|| (set(&[("disk", &disk)]), 1.0))))
             })
             .await;
-        bench.raise_level().await;
         let (mut context, mut ruler) = bench.start("r0").await;
         let beginnings = await_beginnings(&ruler).await;
         assert!(!beginnings.is_empty());
@@ -364,7 +349,6 @@ async fn leave_a_storm() -> (RulerBench, Option<i64>, storage::PriorityReservati
             Ok(instances.map(|number| (set(&[("instance", &number.to_string())]), 0.0)).collect())
         })
         .await;
-    bench.raise_level().await;
     let (context, ruler) = bench.start("r0").await;
     until(|| ruler.groups()[0].rules.iter().all(|rule| !rule.alerts.is_empty())).await;
     let active_at_ms = active_at(&ruler);

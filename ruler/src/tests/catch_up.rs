@@ -19,7 +19,6 @@ impl RulerBench {
     async fn with_outage(rules: &str) -> Self {
         let mut bench = RulerBench::new(rules).await;
         bench.catch_up_max_age = Duration::MAX;
-        bench.raise_level().await;
         let outage_ms = now_ms() + 3000..now_ms() + 6000;
         bench
             .add_querier("q", move |query, time_ms| {
@@ -134,7 +133,6 @@ async fn the_time_without_a_ruler_is_filled_or_shown_exactly() {
         let mut bench = RulerBench::new(RULES).await;
         bench.catch_up_max_age = Duration::from_secs(max_age_seconds);
         bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 1.0)])).await;
-        bench.raise_level().await;
         let (first, _ruler) = bench.start("r0").await;
         until(|| bench.list_times("r").len() == 5).await;
         // It stops without a hand-over, but between two evaluations.

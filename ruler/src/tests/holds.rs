@@ -81,7 +81,6 @@ async fn an_unavailable_recording_rule_holds_the_alerts_of_its_readers_on_all_ru
             _ => Ok(Vec::from_iter((time_ms < fails_ms + 20_000).then(|| (set(&[]), 1.0)))),
         })
         .await;
-    bench.raise_level().await;
     let (first, first_ruler) = bench.start("r0").await;
     let (second, second_ruler) = bench.start("r1").await;
     let held = "A0 A1 A2 A3 A4 A5 A6 A7";
@@ -125,7 +124,6 @@ async fn a_failing_recording_rule_holds_alerts_through_a_restart() {
             _ => Ok(Vec::from_iter((time_ms < fails_ms + 20_000).then(|| (set(&[]), 1.0)))),
         })
         .await;
-    bench.raise_level().await;
     let (first, first_ruler) = bench.start("r0").await;
     until(|| list_firing(&[&first_ruler]) == "A").await;
     pass_seconds(90).await;
@@ -185,7 +183,6 @@ async fn an_alert_whose_recorded_input_is_never_missing_behaves_as_in_prometheus
             }
         })
         .await;
-    bench.raise_level().await;
     let (context, _ruler) = bench.start("r").await;
     pass_seconds(SECONDS as u64 + 2).await;
     let alert = set(&[("__name__", "ALERTS"), ("alertname", "A"), ("alertstate", "firing")]);
@@ -201,7 +198,6 @@ async fn a_group_that_vanished_with_its_ruler_is_retired() {
     let gone = "{name: gone, interval: 1m, rules: [{alert: B, expr: up}]}";
     let bench = RulerBench::new(&format!("groups: [{kept}, {gone}]")).await;
     bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 1.0)])).await;
-    bench.raise_level().await;
     let (first, _ruler) = bench.start("r0").await;
     until(|| bench.control.alerts() == 2).await;
     stop(first).await;

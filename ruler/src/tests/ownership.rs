@@ -54,7 +54,6 @@ async fn a_rolling_restart_misses_no_evaluation_and_repeats_none() {
         .collect();
     let bench = RulerBench::new(&format!("groups:\n{rules}")).await;
     bench.add_querier("q", |_, _| Ok(vec![(set(&[]), 1.0)])).await;
-    bench.raise_level().await;
     let (mut context, mut ruler) = bench.start("r0").await;
     for name in ["r1", "r2", "r3"] {
         pass_seconds(2).await;

@@ -46,7 +46,6 @@ async fn add_scraper(bench: &RulerBench, backlog_ms: u64) -> Arc<AtomicU64> {
     let behind_targets = Arc::new(AtomicU64::new(1));
     let scraper = ScriptedScraper { behind_targets: Arc::clone(&behind_targets), backlog_ms };
     bench.serve_member(MemberRole::Scraper, "s", Routes::new(ScrapeProgressServer::new(scraper))).await;
-    bench.raise_level().await;
     behind_targets
 }
 

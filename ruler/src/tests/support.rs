@@ -173,7 +173,7 @@ pub(super) struct RulerBench {
 }
 
 impl RulerBench {
-    /// Bootstraps a cluster at the first level.
+    /// Bootstraps a cluster at the newest level.
     pub(super) async fn new(rules: &str) -> Self {
         clock::begin();
         let dir = tempfile::tempdir().expect("a folder for the test");
@@ -191,6 +191,12 @@ impl RulerBench {
             ..ClusterSettings::default()
         };
         control.commit(ControlCommand::Establish { settings, ingesters: Vec::new() }).await;
+        let raise = ControlCommand::RaiseLevel {
+            level: ClusterLevel::NEWEST,
+            release: String::new(),
+            newest_member: Epoch(u64::MAX),
+        };
+        control.commit(raise).await;
         let (sender, events) = mpsc::unbounded_channel();
         Self {
             dialer: StreamDialer::default(),
@@ -209,17 +215,6 @@ impl RulerBench {
             sender,
             events,
         }
-    }
-
-    pub(super) async fn raise_level(&self) {
-        let level = ClusterLevel::NEWEST;
-        self.control
-            .commit(ControlCommand::RaiseLevel {
-                level,
-                release: String::new(),
-                newest_member: Epoch(u64::MAX),
-            })
-            .await;
     }
 
     pub(super) async fn add_querier(

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::catch_up::deletes::DeleteMark;
 use crate::worker::missed::{CHANGED_REASON, MissedEvaluations, Outage};
 
-/// For how long a ruler from before 0.7.0 goes on without committing its progress.
+/// How far a group may have come beyond a periodic progress, which an alert state stored before 0.7.0 has.
 const PERIODIC_COMMIT_MS_MAX: i64 = 75_000;
 
 /// The progress of one group under one lease.
@@ -74,7 +74,7 @@ impl GroupProgress {
         let mut left_ms = self.missed.schedule.next_after(former.complete_ms);
         match former.kind {
             ProgressKind::HandedOver if left_ms >= running_since_ms => self.next_ms = left_ms,
-            // Otherwise every upgrade would show holes that do not exist.
+            // Otherwise such a state would show holes that do not exist.
             ProgressKind::Periodic => {
                 left_ms = self.missed.schedule.next_after(former.complete_ms + PERIODIC_COMMIT_MS_MAX);
             }

@@ -18,7 +18,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use alerts::{ProgressKind, RecordingProgress};
-use cluster::{ClusterLevel, ClusterMember, ControlState, MemberRole};
+use cluster::{ClusterMember, ControlState, MemberRole};
 use futures::future::join_all;
 use model::{Epoch, NodeId, TimestampMs};
 use proto::scrape::scrape_progress_client::ScrapeProgressClient;
@@ -131,7 +131,7 @@ fn continues_without_break(former: RecordingProgress, schedule: GroupSchedule, n
 /// Returns whether the cluster has scrapers that can be asked. Those that have left count until the cluster forgets them, since the processes
 /// start in any order after a stop.
 fn has_scrapers(state: &ControlState) -> bool {
-    state.level >= ClusterLevel::SCRAPE_PROGRESS && list_scrapers(state).next().is_some()
+    list_scrapers(state).next().is_some()
 }
 
 fn list_scrapers(state: &ControlState) -> impl Iterator<Item = &ClusterMember> {

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use cluster::ClusterLevel;
 use futures::future::join_all;
 use model::{ShardId, TimestampMs};
 use parking_lot::Mutex;
@@ -58,7 +57,6 @@ impl LateArrivals {
 
     /// Asks the shards for as long as it is polled.
     pub(crate) async fn watch(&self, session: &KnownSession) {
-        drop(session.watch().wait_for(|state| state.level >= ClusterLevel::RECORDING_PROGRESS).await);
         let mut positions = BTreeMap::<ShardId, ShardPosition>::new();
         loop {
             let shards = session.active_shards().into_iter();

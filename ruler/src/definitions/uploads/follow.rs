@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn a_small_upload_with_large_rules_waits_for_memory() {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         let mut loaded = LoadedUploads::default();
         let rules = "- {record: a, expr: b}\n".repeat(500);
         put(&mut state, None, &format!("name: g\nlabels: {{long: {}}}\nrules:\n{rules}", "x".repeat(10_000)));
@@ -259,12 +259,12 @@ mod tests {
 
     #[test]
     fn only_a_delete_ends_a_group() {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         let mut loaded = LoadedUploads::default();
         put(&mut state, None, "name: g");
         assert!(loaded.is_outdated(&state, None, false));
         assert!(matches!(loaded.update(&state, None, &mut reserve(u64::MAX))[..], [(_, Some(_))]));
-        assert!(!loaded.is_outdated(&ControlState::default(), None, false), "a lost state deletes nothing");
+        assert!(!loaded.is_outdated(&ControlState::newest(), None, false), "a lost state deletes nothing");
 
         let namespace = put(&mut state, None, "name: g\nkey_of_a_later_release: 1");
         assert!(loaded.update(&state, None, &mut reserve(u64::MAX)).is_empty(), "the last version goes on");
@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn the_group_of_a_tenant_never_runs_unconfined() {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         let mut loaded = LoadedUploads::default();
         put(&mut state, Some("shop"), "name: g");
         assert!(loaded.update(&state, None, &mut reserve(u64::MAX)).is_empty());

@@ -151,7 +151,7 @@ fn choose_status(error: &UploadError) -> StatusCode {
         UploadError::Body(error) if error.kind() == ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         UploadError::Invalid(_) | UploadError::Refused(_) | UploadError::Body(_) => StatusCode::BAD_REQUEST,
         UploadError::NoGroup | UploadError::NoNamespace => StatusCode::NOT_FOUND,
-        UploadError::OldLevel | UploadError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+        UploadError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
         UploadError::Interrupted(_) => StatusCode::INTERNAL_SERVER_ERROR,
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use access::{Caller, TenantLimit};
-use cluster::{ClusterLevel, ControlCommand, RulesChange, StateError, UploadedGroup};
+use cluster::{ControlCommand, RulesChange, StateError, UploadedGroup};
 use config::rules::{RuleFile, RuleGroup, uploads};
 use model::time::format_duration_ms;
 use promql::ParserOptions;
@@ -44,8 +44,6 @@ pub(super) enum UploadError {
     NoGroup,
     #[error("group namespace does not exist")]
     NoNamespace,
-    #[error("uploads need cluster level 7: finish the upgrade (norn admin level)")]
-    OldLevel,
     #[error("cannot reach the uploaded rules")]
     Unavailable(#[from] SessionError),
     #[error("the check of the group was interrupted")]
@@ -130,9 +128,6 @@ impl RuleStore {
         text: String,
     ) -> Result<(), UploadError> {
         let state = self.session.read_current_state().await?;
-        if state.level < ClusterLevel::UPLOADED_RULES {
-            return Err(UploadError::OldLevel);
-        }
         let namespace = place_group(&state.uploaded_rules, caller, namespace, &parsed.name)?;
         let group = UploadedGroup { namespace, name: parsed.name, rules: parsed.rules.len(), text };
         if state.uploaded_rules.get(&group.namespace, &group.name).is_some_and(|stored| **stored == group) {
