@@ -169,7 +169,7 @@ impl ClusterSimulation {
         let upgrades = schedule::upgrades(environment.seed, FAULTS_FROM, until, first_ruler);
         for event in &upgrades {
             if let InjectedFault::Upgrade(number) = event.fault {
-                machines[number].level = ClusterLevel::FIRST;
+                machines[number].level = ClusterLevel::LAST_RELEASE;
             }
         }
         events.extend(upgrades);

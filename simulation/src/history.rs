@@ -393,7 +393,7 @@ mod tests {
     #[test]
     fn a_sample_lies_in_the_shard_that_had_its_slot_at_its_time() {
         let mut history = written();
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![Vec::new()]) });
         state.apply(ControlCommand::SplitShard {
             parent: ShardId(1),

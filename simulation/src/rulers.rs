@@ -44,10 +44,6 @@ pub(crate) async fn run(environment: SimulationEnvironment, process: RulerProces
     let own = session_config(&environment, process.0, MemberRole::Ruler, ClusterLevel::NEWEST);
     let session = session(&environment, process.0, own, &context);
     let session = session.wait_joined().await;
-    // Below that level alerts live in rulers alone, and do not survive them.
-    let mut states = session.watch();
-    let has_alert_state = states.wait_for(|state| state.level >= ClusterLevel::ALERT_STATE).await.is_ok();
-    assert!(has_alert_state, "a session keeps its state");
     let results = Arc::new(ResultStore { environment: environment.clone(), process });
     let results = RulerAppenders { current: results.clone(), late: results };
     let ruler_environment = environment.clone();

@@ -129,7 +129,7 @@ pub(crate) fn ruler_faults(
     events
 }
 
-/// Draws the upgrades of machines that start with the binary of the first release; half of the simulations have some.
+/// Draws the upgrades of machines that start with the level of the last release; half of the simulations have some.
 pub(crate) fn upgrades(seed: u64, from: Duration, until: Duration, machines: usize) -> Vec<ScheduledFault> {
     let mut random = SplitMix::new(seed, "upgrades");
     if random.chance(500) {

@@ -111,7 +111,7 @@ mod tests {
 
     /// Checks a change of the control group, in a cluster of three zones whose node 2 is down.
     fn check(ingesters: u64, old: &[u64], new: &[u64]) -> Result<usize, String> {
-        let mut before = ControlState::default();
+        let mut before = ControlState::newest();
         before
             .apply(ControlCommand::Establish { settings: ClusterSettings::default(), ingesters: Vec::new() });
         for number in 0..ingesters {

@@ -88,7 +88,7 @@ impl ClusterSimulation {
         self.clear_schedule();
         // It keeps the level down until it is forgotten, or returns with the newest release.
         if first < layout.first_ingester_count && cut_off != Some(first) && random.chance(300) {
-            self.machines[first].level = ClusterLevel(ClusterLevel::NEWEST.0 - 1);
+            self.machines[first].level = ClusterLevel::LAST_RELEASE;
         }
         self.start_and_grow();
         // Heartbeats fetch the causes of alarms only after the first request for them.

@@ -57,7 +57,7 @@ impl ClusterSimulation {
         self.machines.iter_mut().for_each(|machine| machine.level = ClusterLevel::NEWEST);
         // The first ingester and the reader keep the level down.
         let old = [0, ingesters + writers];
-        old.iter().for_each(|number| self.machines[*number].level = ClusterLevel::FIRST);
+        old.iter().for_each(|number| self.machines[*number].level = ClusterLevel::LAST_RELEASE);
         let joiners = layout.first_ingester_count..ingesters;
         for number in (0..self.machines.len()).filter(|number| !joiners.contains(number)) {
             self.start(number);

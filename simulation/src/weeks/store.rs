@@ -48,7 +48,7 @@ fn masks(order: &DeleteOrder, (series, time_ms): &Sample) -> bool {
 
 impl ModelStore {
     pub(super) fn new(downsampling: DownsampleRules) -> Self {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         let settings = ClusterSettings {
             name: "weeks".to_owned(),
             uuid: "00".to_owned(),
@@ -63,7 +63,6 @@ impl ModelStore {
             earlier_labels: None,
         };
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
-        state.level = ClusterLevel::NEWEST;
         state.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![Vec::new()]) });
         let joined = state.apply(ControlCommand::Join {
             name: "compactor".to_owned(),
