@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # What .ci/run and .ci/long share: where outside programs and files are, and how they are installed.
-# CONTRIBUTING.md describes the variables; one that is already set wins.
+# tests/README.md describes the variables; one that is already set wins.
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}
 outside=$(realpath -m "${NORN_TEST_FILES:-../shared}")

@@ -3,14 +3,15 @@
 use std::fs;
 use std::path::Path;
 
+use cluster::ClusterLevel;
 use serde_json::{Value, json};
 
 use crate::alertmanager_kills::notifying;
 use crate::harness::{
     ApiClient, BinaryRelease, LocalCluster, NornProcess, WebhookInbox, free_ports, now_ms, series, until,
 };
-use crate::real_programs::required_path;
-use crate::summaries::await_newest_level;
+use crate::releases::{await_level, last_release, released_binary};
+use crate::stored::{start_with_flags, stored, unpack};
 
 /// Returns an acknowledgement of the alerts with a name, as the page Alerts sends it.
 pub(crate) fn make_acknowledgement(name: &str) -> Value {
@@ -85,7 +86,6 @@ async fn it_outlasts_a_fail_over_and_a_hold_and_ends_with_its_alert() {
     let second = cluster.add_with("second", "alertmanager", BinaryRelease::Today, &[routes]).await;
     let processes = [("alertmanager", cluster.node("alertmanager").http.clone()), ("second", second)];
     let api = cluster.api();
-    await_newest_level(&api).await;
     let remote = cluster.remote("querier");
     let tick = async || {
         loop {
@@ -131,40 +131,31 @@ async fn it_outlasts_a_fail_over_and_a_hold_and_ends_with_its_alert() {
 }
 
 #[tokio::test]
-#[ignore = "needs release 0.8.0"]
-async fn it_is_refused_until_the_level_is_raised_and_0_8_can_come_back() {
+#[ignore = "needs the released binaries"]
+async fn it_is_refused_at_level_9_and_the_last_release_can_come_back() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("alertmanager.yml"), "route: {receiver: a}\nreceivers: [{name: a}]\n")
         .expect("a file");
-    let binary = Path::new(&required_path("NORN_TEST_RELEASED")).join("0.8.0");
-    let port = free_ports(1);
-    let flags = ["--alertmanager.config-file=alertmanager.yml"];
-    let start = async |release| NornProcess::standalone_release(release, dir.path(), port, &flags).await;
+    unpack(&stored().join("0.8.0-level-9-zeros"), dir.path());
+    let binary = released_binary(last_release());
+    let flags = ["--alertmanager.config-file=alertmanager.yml".to_owned()];
     let mut acknowledgement = make_acknowledgement("Broken");
     acknowledgement["endsAt"] = json!("2100-01-01T00:00:00Z");
     let mut ordinary = acknowledgement.clone();
     ordinary["annotations"] = json!({});
     ordinary["startsAt"] = json!("2020-01-01T00:00:00Z");
     let mut ids = Vec::new();
-    // The page Alerts relies on the status 422 of the earlier release.
-    for (release, refusal) in [
-        (BinaryRelease::Earlier(&binary), (422, "startsAt in body is required")),
-        (BinaryRelease::Today, (400, "acknowledging needs cluster level 10, and the cluster has 9")),
-        (BinaryRelease::Earlier(&binary), (422, "startsAt in body is required")),
-    ] {
-        let mut norn = start(release).await;
+    for release in [BinaryRelease::Earlier(&binary), BinaryRelease::Today, BinaryRelease::Earlier(&binary)] {
+        let mut norn = start_with_flags(release, dir.path(), "", &flags).await;
         let api = norn.api();
-        until("level 9", async || {
-            let level = api.data("/api/v1/status/cluster", &[]).await?["level"].clone();
-            if level == 9 { Ok(()) } else { Err(level.to_string()) }
-        })
-        .await;
+        await_level(&api, ClusterLevel(9)).await;
         ids.push(post_silence(&api, &ordinary).await);
         for id in &ids {
             await_state(&api, id, "active").await;
         }
         let (status, text) = api.post_json("/api/v2/silences", &acknowledgement).await.expect("an answer");
-        assert!(status == refusal.0 && text.contains(refusal.1), "{status} {text}");
+        let refusal = "acknowledging needs cluster level 10, and the cluster has 9";
+        assert!(status == 400 && text.contains(refusal), "{status} {text}");
         norn.stop().await;
     }
 }

@@ -109,7 +109,7 @@ async fn ask_for_leases(client: ControlClient, over: &AtomicBool) -> Vec<Duratio
     let mut took = Vec::new();
     while !over.load(Ordering::Relaxed) {
         let began = Instant::now();
-        let response = client.propose(&ControlState::default(), &command).await;
+        let response = client.propose(&ControlState::newest(), &command).await;
         assert!(matches!(response, Err(SessionError::Refused(_))), "there is no such member: {response:?}");
         took.push(began.elapsed());
         tokio::time::sleep(Duration::from_millis(20)).await;

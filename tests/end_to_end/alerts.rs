@@ -99,11 +99,6 @@ async fn an_alert_fires_survives_its_ruler_and_resolves() {
     })
     .await;
     assert_eq!(known["activeAlertmanagers"][0]["url"], format!("http://{address}/api/v2/alerts"), "{known}");
-    until("a level at which the cluster remembers alerts", async || {
-        let status = api.data("/api/v1/status/cluster", &[]).await?;
-        if status["level"].as_u64() > Some(0) { Ok(()) } else { Err(status.to_string()) }
-    })
-    .await;
     // Written, not scraped: a scrape that takes too long would end the alert and begin another one.
     let remote = RemoteWriter::new(api.address());
     let write = async |queued: f64| {

@@ -64,7 +64,6 @@ impl BackfillBench {
         target: Vec<String>,
         minutes: i64,
     ) -> Self {
-        await_level(&api).await;
         let start_ms = (now_ms() / MINUTE_MS - minutes) * MINUTE_MS;
         Self { dir, api, remote, target, start_ms, minutes }
     }
@@ -155,16 +154,6 @@ impl BackfillBench {
         run_norn(self.dir.path(), &arguments).expect("it can be cancelled");
         id.to_owned()
     }
-}
-
-pub(crate) async fn await_level(api: &ApiClient) {
-    until("the level of backfills", async || {
-        match api.data("/api/v1/status/cluster", &[]).await?["level"].as_u64() {
-            Some(6..) => Ok(()),
-            level => Err(format!("{level:?}")),
-        }
-    })
-    .await;
 }
 
 fn run_norn(dir: &Path, arguments: &[String]) -> Result<String, String> {

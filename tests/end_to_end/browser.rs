@@ -63,7 +63,6 @@ async fn a_browser_acknowledges_an_alert_and_shows_its_past() {
     let external_url = format!("--web.external-url={url}");
     let flags = ["--config.file=norn.yml", "--alertmanager.config-file=alertmanager.yml", &external_url];
     let norn = NornProcess::standalone(dir.path(), port, &flags).await;
-    crate::summaries::await_newest_level(&norn.api()).await;
     let now = now_ms();
     let past = |state: &str, mount: &str, from_hours: i64, until_hours: i64| {
         let labels = [("alertname", "DiskFull"), ("alertstate", state), ("disk", "a"), ("mount", mount)];

@@ -1,6 +1,6 @@
 //! Queries over several clusters: processes of their own with relays between them, which delay, stall and cut.
 //!
-//! Where `NORN_TEST_PEER` names the binary of an earlier release, one of the three clusters runs it.
+//! Where `NORN_TEST_PEER` names the binary of the last release, one of the three clusters runs it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,15 +24,16 @@ pub(crate) struct ThreeClusters {
 }
 
 const NAMES: [&str; 3] = ["eu", "us", "asia"];
-/// The one that may run an earlier release.
+/// The one that may run the last release.
 const EARLIER: &str = "us";
 
 /// Starts a cluster of one process that answers the queriers of others, and returns where.
 pub(crate) async fn start_cluster(dir: &Path, name: &str, more: &str) -> (NornProcess, String) {
-    start_release(BinaryRelease::Today, dir, name, more).await
+    start_cluster_release(BinaryRelease::Today, dir, name, more).await
 }
 
-async fn start_release(
+/// Like [`start_cluster`], with the binary of a release.
+pub(crate) async fn start_cluster_release(
     release: BinaryRelease<'_>,
     dir: &Path,
     name: &str,
@@ -69,6 +70,18 @@ pub(crate) async fn start_global_with(
     more: &str,
     flags: &[&str],
 ) -> NornProcess {
+    start_global_release(BinaryRelease::Today, dir, name, clusters, more, flags).await
+}
+
+/// Like [`start_global_with`], with the binary of a release.
+pub(crate) async fn start_global_release(
+    release: BinaryRelease<'_>,
+    dir: &Path,
+    name: &str,
+    clusters: &[(&str, &str)],
+    more: &str,
+    flags: &[&str],
+) -> NornProcess {
     let port = free_ports(1);
     let mut text = format!("norn:\n  global:\n{more}    clusters:\n");
     for (name, address) in clusters {
@@ -85,7 +98,7 @@ pub(crate) async fn start_global_with(
         FEATURES.to_owned(),
     ];
     arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
-    let mut norn = NornProcess::start(dir, name, &address, &arguments);
+    let mut norn = NornProcess::start_release(release, dir, name, &address, &arguments);
     norn.ready().await;
     norn
 }
@@ -101,7 +114,7 @@ impl ThreeClusters {
                 Some(binary) if name == EARLIER => BinaryRelease::Earlier(binary),
                 _ => BinaryRelease::Today,
             };
-            let (norn, address) = start_release(release, dir.path(), name, "").await;
+            let (norn, address) = start_cluster_release(release, dir.path(), name, "").await;
             clusters.push(norn);
             relays.push(NetworkRelay::start(&address).await);
         }
@@ -256,18 +269,20 @@ async fn statistics_and_dropped_targets_of_another_cluster_are_shown() {
 #[tokio::test]
 async fn a_release_that_cannot_evaluate_a_query_sends_samples_and_is_named() {
     const RELEASE: &str = env!("CARGO_PKG_VERSION");
+    const NEWER: &str = "9.99.9";
+    const { assert!(NEWER.len() == RELEASE.len(), "the relay must not change the length of a message") };
     let dir = tempfile::tempdir().expect("a directory");
     let (eu, address) = start_cluster(dir.path(), "eu", "").await;
     let sent = [series("served_total", &[], vec![(now_ms(), 9.0)])];
     RemoteWriter::new(&eu.address).write(&sent).await.expect("acknowledged");
     // Through the relay it is another release, which does not know one function.
-    let relay = NetworkRelay::replacing(&address, &[(RELEASE, "9.9.9"), ("sqrt(", "tqrs(")]).await;
+    let relay = NetworkRelay::replacing(&address, &[(RELEASE, NEWER), ("sqrt(", "tqrs(")]).await;
     let global = start_global(dir.path(), "global", &[("eu", &relay.address)], "").await;
     let known = global.api().json("/api/v1/query?query=abs(served_total)").await.expect("it answers");
     assert_eq!((&known["data"]["result"][0]["value"][1], &known["warnings"]), (&"9".into(), &Value::Null));
     let response = global.api().json("/api/v1/query?query=sqrt(served_total)").await.expect("it answers");
     assert_eq!(response["data"]["result"][0]["value"][1], "3");
-    let expected = format!("cluster \"eu\": its norn 9.9.9 cannot evaluate this query for norn {RELEASE}");
+    let expected = format!("cluster \"eu\": its norn {NEWER} cannot evaluate this query for norn {RELEASE}");
     assert!(
         response["warnings"][0].as_str().is_some_and(|warning| warning.starts_with(&expected)),
         "{response}"

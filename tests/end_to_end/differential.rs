@@ -12,7 +12,7 @@
 //! Two releases are compared with. `NORN_TEST_PROMETHEUS` names the binary of a Prometheus 3.5, which is easily had; native
 //! histograms are compared with it by the test `histograms`. `NORN_TEST_PROMETHEUS_NEWEST` names that of the release whose
 //! language Norn speaks, 3.16: it is asked for everything.
-//! `NORN_TEST_SEED` tries another seed. How the next release is taken up: `CONTRIBUTING.md`.
+//! `NORN_TEST_SEED` tries another seed. How the next release is taken up: `docs/releasing.md`.
 
 mod allowed;
 mod clusters;

@@ -10,11 +10,6 @@ async fn a_sample_of_1970_starts_no_empty_blocks() {
     std::fs::write(dir.path().join("norn.yml"), "norn: {storage: {retention_time: 0d}}\n").expect("a file");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=norn.yml"]).await;
     let api = norn.api();
-    until("the level at which cuts skip windows", async || {
-        let level = api.data("/api/v1/status/cluster", &[]).await?["level"].as_u64();
-        if level >= Some(7) { Ok(()) } else { Err(format!("{level:?}")) }
-    })
-    .await;
     let last_ms = now_ms();
     let second_ms = (last_ms / WINDOW_MS - 100) * WINDOW_MS;
     let samples = vec![(1000, 1.0), (second_ms + 5, 2.0), (last_ms, 3.0)];

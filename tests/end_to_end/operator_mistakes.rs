@@ -11,8 +11,8 @@ use crate::harness::{
     ApiClient, BinaryRelease, LocalCluster, NO_SCRAPES, NornProcess, free_ports, norn_command, until,
 };
 use crate::long_views::norn;
-use crate::real_programs::required_path;
 use crate::recovery::not_ready;
+use crate::releases::{last_release, released_binary};
 
 const INGESTERS: [&str; 3] = ["ingester-0", "ingester-1", "ingester-2"];
 const DOCTOR: [&str; 2] = ["doctor", "--config.file=data/cluster/ingester-0/norn.yml"];
@@ -94,10 +94,10 @@ async fn ingesters_that_start_without_limits_lift_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
-async fn limits_change_beside_ingesters_of_0_7_and_after_a_rollback() {
+async fn limits_change_beside_the_last_release_and_after_a_rollback() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
-    let binary = Path::new(&required_path("NORN_TEST_RELEASED")).join("0.7.0");
+    let binary = released_binary(last_release());
     let earlier = || BinaryRelease::Earlier(&binary);
     set_limit(dir, 100);
     let flags = ["--config.file=prometheus.yml".to_owned()];

@@ -116,7 +116,6 @@ async fn equal_pods_and_their_queues_count_once_through_a_cut_and_a_restart() {
     let port = free_ports(1);
     let mut norn = NornProcess::standalone(dir.path(), port, &["--config.file=norn.yml"]).await;
     let api = norn.api();
-    crate::backfill::await_level(&api).await;
     let border_ms = (now_ms() - 60 * MINUTE_MS) / (120 * MINUTE_MS) * (120 * MINUTE_MS);
     let send = async |minutes: Range<i64>| {
         for end_ms in minutes.map(|minute| border_ms + minute * MINUTE_MS) {
@@ -149,7 +148,6 @@ async fn a_histogram_is_a_retry_as_a_whole_or_not_at_all() {
     let dir = tempfile::tempdir().expect("a directory");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
     let api = norn.api();
-    crate::backfill::await_level(&api).await;
     let end_ms = now_ms() - 10_000;
     for sum in [1, 2, 3, 2, 1] {
         let mut request = orders(1, (end_ms - 1000, end_ms), 1);
@@ -168,7 +166,6 @@ async fn the_advised_lookback_counts_deltas_with_long_intervals() {
     let dir = tempfile::tempdir().expect("a directory");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
     let api = norn.api();
-    crate::backfill::await_level(&api).await;
     let start_ms = now_ms() / 1000 * 1000 - 7_200_000;
     // Each names the start of its process. Up to 15 minutes after the previous one, a delta gets no baseline.
     let ends_ms = [45, 51, 66, 82, 114].map(|minutes| start_ms + minutes * 60_000);

@@ -13,7 +13,7 @@ pub(crate) const ALERTMANAGER: &str = "NORN_TEST_ALERTMANAGER";
 /// Returns the path in an environment variable, and fails the test if nothing is there.
 pub(crate) fn required_path(variable: &str) -> String {
     let path =
-        std::env::var(variable).unwrap_or_else(|_| panic!("{variable} is not set; see CONTRIBUTING.md"));
+        std::env::var(variable).unwrap_or_else(|_| panic!("{variable} is not set; see tests/README.md"));
     assert!(Path::new(&path).exists(), "{variable}: {path} does not exist");
     path
 }
@@ -28,7 +28,7 @@ impl RunningProgram {
         let log = File::create(dir.join(format!("{name}.log"))).expect("a log file");
         let started =
             Command::new(program).args(arguments).current_dir(dir).stdout(Stdio::null()).stderr(log).spawn();
-        Self(started.unwrap_or_else(|error| panic!("cannot start {program}: {error}; see CONTRIBUTING.md")))
+        Self(started.unwrap_or_else(|error| panic!("cannot start {program}: {error}; see tests/README.md")))
     }
 
     pub(crate) fn pid(&self) -> u32 {

@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 
 use crate::harness::relay::{LinkQuality, NetworkRelay};
 use crate::harness::{
-    ApiClient, BinaryRelease, LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, ScrapeTarget,
-    exact_now_ms, free_ports, norn_command, run_command, series, until,
+    ApiClient, LocalCluster, NO_SCRAPES, NornProcess, RemoteWriter, ScrapeTarget, exact_now_ms, free_ports,
+    norn_command, run_command, series, until,
 };
 use crate::stored;
 
@@ -389,19 +389,6 @@ async fn refused_histograms_hold_up_nothing_else() {
     wait_for_status(&api, "/0/skipped/1", Some(json!(now_ms))).await;
     wait_for_metric(&api, "norn_remote_write_samples_sent_total{remote_name=\"old\"} 1").await;
     wait_for_metric(&api, "norn_remote_write_samples_refused_total{remote_name=\"old\"} 1").await;
-}
-
-#[tokio::test]
-async fn a_receiver_below_its_cluster_level_keeps_its_queue_and_raises_the_alarm() {
-    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-    let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
-    let target = ScrapeTarget::start("").await;
-    stored::unpack(&stored::stored().join("0.5.0-level-6"), near.path());
-    let config = configure_scrapes(&target, &receiver("hub", &hub.address, "0s"));
-    let norn = stored::start(BinaryRelease::Today, near.path(), &config).await;
-    wait_for_metric(&norn.api(), "norn_alarm_causes{alarm=\"NornRemoteWriteBehind\"} 1").await;
-    wait_for_status(&norn.api(), "/0", None).await;
-    wait_for_scrapes(&norn.api(), &hub.api()).await;
 }
 
 fn configure_scrapes(target: &ScrapeTarget, receiver: &Value) -> String {

@@ -172,7 +172,7 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &["--config.file=norn.yml"]).await;
     let api = norn.api();
     let remote = RemoteWriter::new(&norn.address);
-    // The limits hold once the cluster has its level and the shard's log has the table.
+    // The limits hold once the shard's log has the table.
     let mut sent = 0;
     let refusal = until("a refusal", async || {
         sent += 100;

@@ -79,7 +79,7 @@ pub(crate) async fn start(release: BinaryRelease<'_>, dir: &Path, more: &str) ->
     start_with_flags(release, dir, more, &[]).await
 }
 
-async fn start_with_flags(
+pub(crate) async fn start_with_flags(
     release: BinaryRelease<'_>,
     dir: &Path,
     more: &str,
@@ -120,14 +120,27 @@ async fn what_every_release_stored_opens_whole() {
     for release in releases {
         let dir = tempfile::tempdir().expect("a directory");
         unpack(&release, dir.path());
-        let responses = fs::read(release.join(RESPONSES)).expect("each release has answers");
-        let responses: Value = serde_json::from_slice(&responses).expect("JSON");
-        let norn = start(BinaryRelease::Today, dir.path(), "").await;
-        for (query, expected) in responses.as_object().expect("answers by query") {
-            let found = ask(&norn.api(), query).await;
-            assert_eq!(found.as_ref(), Ok(expected), "{query} from {}", release.display());
-        }
+        check_answers(&start(BinaryRelease::Today, dir.path(), "").await, &release).await;
     }
+}
+
+/// Checks that a process answers as the release did that stored its directory.
+pub(crate) async fn check_answers(norn: &NornProcess, release: &Path) {
+    let responses = fs::read(release.join(RESPONSES)).expect("each release has answers");
+    let responses: Value = serde_json::from_slice(&responses).expect("JSON");
+    for (query, expected) in responses.as_object().expect("answers by query") {
+        let found = ask(&norn.api(), query).await;
+        assert_eq!(found.as_ref(), Ok(expected), "{query} from {}", release.display());
+    }
+}
+
+/// Waits until a new cluster has left level 0, and returns its level. Releases before 0.10.0 are ready before that.
+async fn await_first_raise(api: &ApiClient) -> u64 {
+    until("a level", async || {
+        let level = api.data("/api/v1/status/cluster", &[]).await?["level"].as_u64();
+        level.filter(|level| *level > 0).ok_or_else(|| "0".to_owned())
+    })
+    .await
 }
 
 pub(crate) fn histogram(step: i64) -> Histogram {
@@ -277,14 +290,7 @@ async fn stores_a_directory() {
     fs::write(dir.path().join("rules.yml"), rules).expect("a file");
     let norn = start(BinaryRelease::Earlier(&binary), dir.path(), &section_of(release)).await;
     let api = norn.api();
-    let mut level = 0;
-    if release != "0.1.0" {
-        level = until("a level", async || {
-            let level = api.data("/api/v1/status/cluster", &[]).await?["level"].as_u64();
-            level.filter(|level| *level > 0).ok_or_else(|| "0".to_owned())
-        })
-        .await;
-    }
+    let level = if release == "0.1.0" { 0 } else { await_first_raise(&api).await };
     push_group(&norn, "batch").await;
     if level >= 4 {
         write_pair_and_delta(&norn, if level >= 5 { 2 } else { 1 }).await;
@@ -365,7 +371,7 @@ async fn stores_a_directory_with_replacements() {
     let flags = [format!("--grpc.listen-address={grpc}")];
     let norn = start_with_flags(BinaryRelease::Earlier(&binary), dir.path(), "", &flags).await;
     let api = norn.api();
-    crate::backfill::await_level(&api).await;
+    await_first_raise(&api).await;
     for metric in ["undone", "replaced"] {
         let former = series(metric, &[], vec![(START_MS, 1.0)]);
         RemoteWriter::new(&norn.address).write(&[former]).await.expect("acknowledged");
@@ -401,7 +407,7 @@ async fn stores_a_directory_with_uploads() {
     let flags = ["--web.enable-ruler-api".to_owned()];
     let norn = start_with_flags(BinaryRelease::Earlier(&binary), dir.path(), "", &flags).await;
     let api = norn.api();
-    crate::backfill::await_level(&api).await;
+    await_first_raise(&api).await;
     for namespace in ["kept", "deleted"] {
         let upload = reqwest::Client::new().post(format!("{}{UPLOADS_PATH}/{namespace}", api.url()));
         assert_eq!(upload.body(UPLOADED_GROUP).send().await.expect("an answer").status(), 202);
@@ -434,7 +440,7 @@ async fn stores_a_directory_with_blocked_panels() {
     let dir = tempfile::tempdir().expect("a directory");
     let norn = start(BinaryRelease::Earlier(&binary), dir.path(), "").await;
     let api = norn.api();
-    crate::backfill::await_level(&api).await;
+    await_first_raise(&api).await;
     for (action, panel) in [("", "1"), ("", "2"), ("/remove", "2")] {
         let path = format!("/api/v1/admin/blocked_queries{action}");
         assert_eq!(
@@ -469,7 +475,7 @@ async fn stores_a_directory_with_a_backlog() {
     let unreachable = configure_receiver(&format!("127.0.0.1:{}", free_ports(1)));
     let norn = start(BinaryRelease::Earlier(&binary), dir.path(), &unreachable).await;
     let api = norn.api();
-    crate::backfill::await_level(&api).await;
+    await_first_raise(&api).await;
     for step in 0..STEPS - 1 {
         write(&norn, step).await;
     }
@@ -507,7 +513,7 @@ async fn stores_a_directory_with_a_resend() {
         std::env::var_os("NORN_TEST_STORES").map(PathBuf::from).expect("NORN_TEST_STORES names a binary");
     let dir = tempfile::tempdir().expect("a directory");
     let norn = start(BinaryRelease::Earlier(&binary), dir.path(), "").await;
-    crate::backfill::await_level(&norn.api()).await;
+    await_first_raise(&norn.api()).await;
     // Only the resend makes these due.
     write(&norn, 0).await;
     write(&norn, 1).await;

@@ -8,7 +8,6 @@ mod queries;
 
 use std::fs;
 
-use cluster::ClusterLevel;
 use model::{BlockId, BlockRange};
 use proto::prometheus::WriteRequest;
 use serde_json::json;
@@ -27,15 +26,6 @@ const DELETES: &str = "/api/v1/admin/tsdb/deletes";
 const FROM_CHUNKS: [(&str, &str); 1] = [("stats", "all")];
 /// A choice of pushdown bypasses the caches. Without one, the first query fills the cache of summaries for the second.
 const WITH_SUMMARIES: [&[(&str, &str)]; 4] = [&[("pushdown", "false")], &[("pushdown", "true")], &[], &[]];
-
-/// Waits until the cluster writes the newest formats.
-pub(crate) async fn await_newest_level(api: &ApiClient) {
-    until("the newest level", async || {
-        let level = api.data("/api/v1/status/cluster", &[]).await?["level"].as_u64();
-        (level == Some(u64::from(ClusterLevel::NEWEST.0))).then_some(()).ok_or_else(|| format!("{level:?}"))
-    })
-    .await;
-}
 
 /// Waits until the compactor has made a block with summaries.
 pub(crate) async fn await_summarized_block(api: &ApiClient) {
@@ -78,7 +68,6 @@ impl SummaryBench {
             &format!("--grpc.listen-address={grpc_address}"),
         ];
         let norn = NornProcess::standalone(dir.path(), port, &flags).await;
-        await_newest_level(&norn.api()).await;
         let random = RandomNumbers::new(choose_seed(117));
         Self { norn, dir, grpc_address, history, random, end_ms: now_ms() }
     }

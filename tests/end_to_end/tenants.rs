@@ -68,15 +68,6 @@ impl TenantClient {
         request.send().await.expect("an answer").status().as_u16()
     }
 
-    /// Waits until the cluster has the newest level. The caller must be an admin.
-    async fn until_newest_level(&self) {
-        until("the newest level", async || {
-            let level = self.api.data("/api/v1/status/cluster", &[]).await?["level"].take();
-            if level == cluster::ClusterLevel::NEWEST.0 { Ok(()) } else { Err(level.to_string()) }
-        })
-        .await;
-    }
-
     /// Waits until a query has these values, in ascending order.
     async fn until_values(&self, query: &str, expected: &[f64]) {
         until(&format!("{query} to be {expected:?}"), async || {

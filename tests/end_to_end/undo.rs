@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use cluster::ClusterLevel;
-
 use crate::harness::{ApiClient, NornProcess, RemoteWriter, free_ports, norn_command, now_ms, series, until};
 
 const WINDOW_MS: i64 = 20_000;
@@ -38,14 +36,6 @@ impl HistoryBench {
         let port = free_ports(2);
         let mut norn = Self::spawn(dir.path(), port, more);
         norn.ready().await;
-        let api = norn.api();
-        until("the newest level", async || {
-            match api.data("/api/v1/status/cluster", &[]).await?["level"].as_u64() {
-                Some(level) if level == u64::from(ClusterLevel::NEWEST.0) => Ok(()),
-                level => Err(format!("{level:?}")),
-            }
-        })
-        .await;
         let start_ms = (now_ms() - 40 * WINDOW_MS) / (4 * WINDOW_MS) * 4 * WINDOW_MS;
         Self { dir, port, norn, start_ms, windows: 0, written: PodSamples::new() }
     }

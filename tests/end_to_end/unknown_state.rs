@@ -11,8 +11,7 @@ use tonic::Code;
 
 use crate::clusters::start_global;
 use crate::grpc_auth::call;
-use crate::harness::{BinaryRelease, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
-use crate::real_programs::required_path;
+use crate::harness::{NornProcess, RemoteWriter, free_ports, now_ms, series, until};
 use crate::sources::{Site, ask, becomes, value};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -199,35 +198,4 @@ async fn a_hub_reads_a_cluster_by_a_querier_that_can_or_says_why_none_can() {
     wait_for_text(&hub, "/api/v1/label/cluster/values?match[]=load&partial_response=true", r#"["eu","us"]"#)
         .await;
     wait_for_text(&hub, "/api/v1/alerts", r#"cluster \"eu\": partial result: rules are not evaluated"#).await;
-}
-
-#[tokio::test]
-#[ignore = "needs the released binaries: NORN_TEST_RELEASED"]
-async fn a_starting_querier_of_0_6_is_not_taken_for_a_hub() {
-    let binary = Path::new(&required_path("NORN_TEST_RELEASED")).join("0.6.0");
-    let dir = create_dir();
-    let dir = dir.path();
-    let us = Site::plain(dir, "cluster: us").await;
-    us.write(&[series("load", &[], vec![(now_ms(), 10.0)])]).await;
-    for is_hub in [true, false] {
-        let Member { name, http, grpc, public, .. } = Member::new("querier");
-        let mut norn = json!({
-            "node": {"name": name, "http_listen_address": http, "grpc_listen_address": grpc},
-            "global": {"listen_address": public, "clusters": [{"name": "us", "addresses": [us.address]}]},
-        });
-        if !is_hub {
-            norn["cluster"] = json!({"name": "eu", "ingesters": [{"name": "down", "address": Member::new("ingester").grpc}]});
-        }
-        fs::write(dir.join(format!("{name}.yml")), json!({"norn": norn}).to_string()).expect("a file");
-        let arguments = ["querier".to_owned(), format!("--config.file={name}.yml")];
-        let _earlier =
-            NornProcess::start_release(BinaryRelease::Earlier(&binary), dir, &name, &http, &arguments);
-        let reader = start_global(dir, &format!("reader-of-{name}"), &[("eu", &public)], "").await;
-        if is_hub {
-            becomes(&reader, "sum(load)", "10").await;
-        } else {
-            wait_for_text(&reader, "/api/v1/stores", "the cluster is not ready yet").await;
-            assert_eq!(ask(&reader, "sum(load)", &[]).await["errorType"], "unavailable");
-        }
-    }
 }

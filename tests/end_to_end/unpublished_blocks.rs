@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::harness::{BinaryRelease, NornProcess, RemoteWriter, free_ports, now_ms, series, until};
-use crate::real_programs::required_path;
+use crate::releases::released_binary;
 
 /// The folder of all blocks in the bucket of a standalone process.
 const BLOCKS: &str = "data/objects/b";
@@ -23,7 +23,7 @@ fn copy_tree(from: &Path, to: &Path) {
 #[tokio::test]
 #[ignore = "needs the released binaries: NORN_TEST_RELEASED"]
 async fn a_block_with_a_large_dictionary_of_0_4_0_is_published() {
-    let binary = Path::new(&required_path("NORN_TEST_RELEASED")).join("0.4.0");
+    let binary = released_binary("0.4.0");
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_ports(1);
     let mut norn =

@@ -1,7 +1,6 @@
-//! A cluster of the release before becomes one of today's, process by process, and can go back until its level is raised.
+//! A cluster of the last release becomes one of today's, process by process, and can go back until its level is raised.
 
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,8 +11,10 @@ use proto::control::{HeartbeatRequest, JoinRequest};
 use serde_json::Value;
 use tokio::task::JoinHandle;
 
-use crate::harness::{BinaryRelease, LocalCluster, SteadyLoad, free_ports, norn_command, until};
-use crate::real_programs::required_path;
+use crate::harness::{BinaryRelease, LocalCluster, SteadyLoad, until};
+use crate::releases::{
+    admin_level, await_level, await_next_level, last_release, released_binary, start_held_cluster,
+};
 
 /// In this order the runbook upgrades them; each role has other processes that go on meanwhile, or nobody waits for it.
 const NODES: [&str; 9] = [
@@ -27,46 +28,11 @@ const NODES: [&str; 9] = [
     "scraper-1",
     "compactor",
 ];
-const KEY_FILE: &str = "    key_file: ../key\n";
+const INGESTERS: &[&str] = NODES.split_at(3).0;
 /// Counts the 100 series of the load.
 const ALL_SERIES: &str = "count(last_over_time(load[1h]))";
 /// The pause between two queries.
 const QUERY_PAUSE: Duration = Duration::from_millis(50);
-
-/// A release that a cluster is upgraded from.
-struct Release {
-    version: &'static str,
-    binary: PathBuf,
-    /// Whether it accepts `norn.cluster.key_file`.
-    knows_key: bool,
-    /// What its ingester logs on a disk of today's level.
-    refusal: String,
-}
-
-impl Release {
-    /// Describes a release from 0.2.0 on, which knows cluster levels and the key.
-    fn with_levels(version: &'static str) -> Self {
-        Self { version, binary: Self::binary(version), knows_key: true, refusal: name_required_release() }
-    }
-
-    fn binary(version: &str) -> PathBuf {
-        Path::new(&required_path("NORN_TEST_RELEASED")).join(version)
-    }
-
-    /// Stops a node and starts it with this release, without waiting for it.
-    async fn roll_back(&self, cluster: &mut LocalCluster, name: &str) {
-        cluster.stop(name).await;
-        if !self.knows_key {
-            edit_configuration(cluster, name, |text| text.replace(KEY_FILE, ""));
-        }
-        cluster.begin_release(name, BinaryRelease::Earlier(&self.binary));
-    }
-}
-
-/// Returns how a refusal names the releases that read today's level.
-fn name_required_release() -> String {
-    format!("norn {} or newer", ClusterLevel::NEWEST.first_release().expect("it is in the table"))
-}
 
 /// Queries that go on beside an upgrade.
 struct SteadyQueries {
@@ -80,18 +46,15 @@ impl SteadyQueries {
         Self { asking: tokio::spawn(ask(queriers.clone(), Arc::clone(&stop))), stop }
     }
 
-    /// Stops, and makes sure that every response was complete or is excused.
-    async fn check(self, is_excused: impl Fn(&str) -> bool) {
+    /// Stops, and makes sure that every response was complete.
+    async fn check(self) {
         self.stop.store(true, Ordering::Relaxed);
-        let mut failures = self.asking.await.expect("it does not panic");
-        failures.retain(|response| !is_excused(response));
+        let failures = self.asking.await.expect("it does not panic");
         assert!(failures.is_empty(), "{} queries failed, first {}", failures.len(), failures[0]);
     }
 }
 
 /// Asks until it is stopped, and another querier only when one refuses or resets the connection.
-///
-/// Only queriers of the release before are stopped here, and they reset connections that they have not read from yet.
 async fn ask(queriers: [String; 2], stop: Arc<AtomicBool>) -> Vec<String> {
     // A kept connection could be closed by a querier that stops just when the next request is sent.
     let client = reqwest::Client::builder().pool_max_idle_per_host(0).build().expect("a client");
@@ -119,201 +82,110 @@ async fn ask(queriers: [String; 2], stop: Arc<AtomicBool>) -> Vec<String> {
     failures
 }
 
-async fn upgrade(cluster: &mut LocalCluster, load: &SteadyLoad, name: &str) {
-    cluster.stop(name).await;
-    start_with_key(cluster, name).await;
-    load.more().await;
-}
-
-/// Upgrades the first ingester, and waits until each ingester leads its shard again.
-///
-/// Until then leaders of the release before move shards, also to a node that is stopping or starting: queries may warn of an election.
-async fn change_first_ingester(cluster: &mut LocalCluster, load: &SteadyLoad, queriers: &[String; 2]) {
-    let queries = SteadyQueries::start(queriers);
-    upgrade(cluster, load, NODES[0]).await;
-    preferred_leaders(cluster).await;
-    queries
-        .check(|response| response.contains(r#""100"]"#) && response.contains("has no leader at the moment"))
-        .await;
-}
-
-/// Waits until each ingester leads its shard.
-async fn preferred_leaders(cluster: &LocalCluster) {
-    until("each shard's preferred leader", async || {
-        let groups = cluster.status(NODES[1]).await?.groups;
-        let mut shards = groups.iter().filter(|group| group.group > 0);
-        let is_settled = groups.len() > 1 && shards.all(|group| group.leader == u64::from(group.group));
-        if is_settled { Ok(()) } else { Err(format!("{groups:?}")) }
+/// Waits until each of these shards is led by the ingester that it prefers, whose node id is the shard's number.
+pub(crate) async fn await_preferred_leaders(cluster: &LocalCluster, shards: &[u32]) {
+    until("the preferred leaders", async || {
+        let groups = cluster.status(INGESTERS[0]).await?.groups;
+        let is_settled = |shard: &u32| {
+            groups.iter().any(|group| group.group == *shard && group.leader == u64::from(*shard))
+        };
+        if shards.iter().all(is_settled) { Ok(()) } else { Err(format!("{groups:?}")) }
     })
     .await;
 }
 
-/// Starts a stopped node with today's release and the cluster key.
-async fn start_with_key(cluster: &mut LocalCluster, name: &str) {
-    edit_configuration(cluster, name, |text| match text.contains("key_file:") {
-        true => text,
-        false => text.replace("  cluster:\n", &format!("  cluster:\n{KEY_FILE}")),
-    });
-    cluster.begin_again(name);
-    cluster.wait_again(name).await;
+/// From the next start of the ingesters on, only a hold keeps the level from rising within a second.
+fn shorten_rollback_period(cluster: &LocalCluster) {
+    for name in INGESTERS {
+        let file = cluster.configuration(name);
+        let text = fs::read_to_string(&file).expect("its configuration");
+        let (before, after) = text.split_once("  cluster:\n").expect("it has this section");
+        fs::write(file, format!("{before}  cluster:\n    raise_level_after: 1s\n{after}")).expect("a file");
+    }
 }
 
-fn edit_configuration(cluster: &LocalCluster, name: &str, edit: impl FnOnce(String) -> String) {
-    let file = cluster.configuration(name);
-    fs::write(&file, edit(fs::read_to_string(&file).expect("its configuration"))).expect("a file");
-}
-
-async fn status(cluster: &LocalCluster) -> Result<Value, String> {
-    cluster.api().data("/api/v1/status/cluster", &[]).await
-}
-
-/// Runs `norn admin level`, which must succeed.
-fn admin_level(cluster: &LocalCluster, action: &str) {
-    let file = format!("--config.file={}", cluster.configuration("ingester-0").display());
-    let output = norn_command().args(["admin", "level", action, &file]).output();
-    let output = output.expect("the binary starts");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the released binaries"]
-async fn a_cluster_of_0_1_is_upgraded_process_by_process_and_back() {
-    let version = "0.1.0";
-    let refusal = "it has format 3, and this version writes 2".to_owned();
-    upgrade_from(&Release { version, binary: Release::binary(version), knows_key: false, refusal }).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the released binaries"]
-async fn a_cluster_of_0_2_is_upgraded_process_by_process_and_back() {
-    upgrade_from(&Release::with_levels("0.2.0")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the released binaries"]
-async fn a_cluster_of_0_3_is_upgraded_process_by_process_and_back() {
-    upgrade_from(&Release::with_levels("0.3.0")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the released binaries"]
-async fn a_cluster_of_0_4_is_upgraded_process_by_process_and_back() {
-    upgrade_from(&Release::with_levels("0.4.0")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the released binaries"]
-async fn a_cluster_of_0_5_is_upgraded_process_by_process_and_back() {
-    upgrade_from(&Release::with_levels("0.5.0")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the released binaries"]
-async fn a_cluster_of_0_6_is_upgraded_process_by_process_and_back() {
-    upgrade_from(&Release::with_levels("0.6.0")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the released binaries"]
-async fn a_cluster_of_0_7_is_upgraded_process_by_process_and_back() {
-    upgrade_from(&Release::with_levels("0.7.0")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the released binaries"]
-async fn a_cluster_of_0_8_is_upgraded_process_by_process_and_back() {
-    upgrade_from(&Release::with_levels("0.8.0")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the released binaries"]
-async fn leadership_is_transferred_from_0_3_and_to_it() {
-    let binary = Release::binary("0.3.0");
-    let earlier = BinaryRelease::Earlier(&binary);
-    let dir = tempfile::tempdir().expect("a directory");
-    fs::write(dir.path().join("prometheus.yml"), "scrape_configs: []\n").expect("a file");
-    let flags = ["--config.file=prometheus.yml".to_owned()];
-    let mut cluster = LocalCluster::start_release(earlier, dir.path(), free_ports(22), &flags).await;
-    // Each ingester hands its shard on when it stops, and gets it back. The first one has only voters of 0.3.0 then, the last none.
-    for (name, release) in
-        [(NODES[0], BinaryRelease::Today), (NODES[1], BinaryRelease::Today), (NODES[2], earlier)]
-    {
-        preferred_leaders(&cluster).await;
+/// Restarts one process after the other with a release.
+async fn roll_out(cluster: &mut LocalCluster, load: &SteadyLoad, release: BinaryRelease<'_>) {
+    for name in NODES {
         cluster.stop(name).await;
         cluster.begin_release(name, release);
         cluster.wait_again(name).await;
-        preferred_leaders(&cluster).await;
-        let logs: String = NODES[..3].iter().map(|name| cluster.log_text(name)).collect();
-        assert!(
-            logs.contains("transferring leadership") && !logs.contains("leadership transfer failed"),
-            "{logs}"
-        );
+        if INGESTERS.contains(&name) {
+            load.more().await;
+            // The steady queries have moved on to the other querier, which always runs the last release.
+            let found = cluster.api().instant(ALL_SERIES, None).await.expect("an answer");
+            assert_eq!(found[0].1, 100.0, "after {name} got {release:?}");
+        }
     }
+    load.more().await;
 }
 
-async fn upgrade_from(released: &Release) {
-    let earlier = BinaryRelease::Earlier(&released.binary);
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
+async fn the_last_release_is_upgraded_process_by_process_and_back() {
+    upgrade_at(ClusterLevel::LAST_RELEASE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the released binaries"]
+async fn so_it_is_while_it_has_the_lowest_level() {
+    upgrade_at(ClusterLevel::MINIMUM).await;
+}
+
+/// Upgrades a cluster that is held at a level, rolls it back, upgrades it again and raises the level, all under load.
+async fn upgrade_at(level: ClusterLevel) {
+    let binary = released_binary(last_release());
+    let last = BinaryRelease::Earlier(&binary);
     let dir = tempfile::tempdir().expect("a directory");
-    std::fs::write(dir.path().join("prometheus.yml"), "scrape_configs: []\n").expect("a file");
-    let flags = ["--config.file=prometheus.yml".to_owned()];
-    let mut cluster = LocalCluster::start_release(earlier, dir.path(), free_ports(22), &flags).await;
-    if !released.knows_key {
-        fs::write(dir.path().join("data/cluster/key"), "0123456789abcdef").expect("a file");
-    }
-    let second = cluster.add("querier-1", "querier", earlier).await;
-    let load = SteadyLoad::on(&cluster, &NODES[..3]);
+    let mut cluster = start_held_cluster(dir.path(), level).await;
+    let api = cluster.api();
+    shorten_rollback_period(&cluster);
+    let second = cluster.add("querier-1", "querier", last).await;
+    let load = SteadyLoad::on(&cluster, INGESTERS);
     let writing = tokio::spawn(load.clone().run());
     load.more().await;
-    let queriers = [cluster.node("querier").http.clone(), second];
-    change_first_ingester(&mut cluster, &load, &queriers).await;
-    let queries = SteadyQueries::start(&queriers);
+    await_preferred_leaders(&cluster, &[1, 2, 3]).await;
+    let queries = SteadyQueries::start(&[cluster.node("querier").http.clone(), second]);
 
-    for name in &NODES[1..] {
-        upgrade(&mut cluster, &load, name).await;
+    for release in [BinaryRelease::Today, last, BinaryRelease::Today] {
+        roll_out(&mut cluster, &load, release).await;
     }
-    // The other querier is of the release before: the level waits for it, and everybody can go back.
-    until("what the level waits for", async || match status(&cluster).await?["nextLevel"].as_str() {
-        Some(next) if next == format!("waits for querier-1 (norn {})", released.version) => Ok(()),
-        other => Err(format!("{other:?}")),
-    })
-    .await;
-    for name in ["ingester-1", "scraper-0"] {
-        released.roll_back(&mut cluster, name).await;
-        cluster.wait_again(name).await;
-        load.more().await;
-        upgrade(&mut cluster, &load, name).await;
-    }
-    cluster.again("querier-1").signal("TERM");
-    cluster.again("querier-1").ended().await;
-    queries.check(|_| false).await;
-
-    admin_level(&cluster, "raise");
-    until("the newest level", async || match status(&cluster).await?["level"].as_u64() {
-        Some(level) if level == u64::from(ClusterLevel::NEWEST.0) => Ok(()),
-        other => Err(format!("{other:?}")),
-    })
-    .await;
+    // The other querier keeps the newest level out of reach.
+    let obstacle = if level == ClusterLevel::LAST_RELEASE {
+        format!("waits for querier-1 (norn {})", last_release())
+    } else {
+        format!("held: norn admin level raise makes it {}", ClusterLevel::LAST_RELEASE)
+    };
+    assert_eq!(await_next_level(&api, &obstacle).await, level);
+    cluster.stop("querier-1").await;
+    let held = format!("held: norn admin level raise makes it {}", ClusterLevel::NEWEST);
+    await_next_level(&api, &held).await;
+    // These steps take longer than the rollback period.
     load.more().await;
-    refuses_earlier_releases(&mut cluster, released).await;
+    assert_eq!(await_next_level(&api, &held).await, level);
+
+    admin_level(&cluster, BinaryRelease::Today, "raise").await;
+    await_level(&api, ClusterLevel::NEWEST).await;
+    load.more().await;
+    queries.check().await;
+    check_refusals(&mut cluster, last).await;
     load.more().await;
     load.stop();
     writing.await.expect("the writers do not fail");
-    load.check(&cluster.api()).await;
+    load.check(&api).await;
 }
 
-/// Makes sure that no process of the release before comes back to a cluster with a higher level, and that each says why.
-async fn refuses_earlier_releases(cluster: &mut LocalCluster, released: &Release) {
+/// Makes sure that no process of the last release comes back to a cluster of the newest level, and that each says why.
+async fn check_refusals(cluster: &mut LocalCluster, last: BinaryRelease<'_>) {
     let level = ClusterLevel::NEWEST;
-    let required = name_required_release();
-    let too_new =
-        format!("has level {level}, which norn {} does not read: start {required}", released.version);
+    let version = last_release();
+    let required = format!("norn {} or newer", level.first_release().expect("it is in the table"));
+    let too_new = format!("has level {level}, which norn {version} does not read: start {required}");
     // A member joins and asks for the state at the same time, and stops at the first refusal.
-    let unreadable = format!("needs cluster level {level}, and norn {} reads up to", released.version);
-    for (name, reasons) in [
-        ("ingester-1", vec![released.refusal.as_str()]),
-        ("scraper-0", vec![too_new.as_str(), unreadable.as_str()]),
-    ] {
-        released.roll_back(cluster, name).await;
+    let unreadable = format!("needs cluster level {level}, and norn {version} reads up to");
+    for (name, reasons) in [("ingester-1", vec![required]), ("scraper-0", vec![too_new, unreadable])] {
+        cluster.stop(name).await;
+        cluster.begin_release(name, last);
         let refused = cluster.again(name);
         until("a refusal", async || {
             let text = refused.log_text();
@@ -321,7 +193,7 @@ async fn refuses_earlier_releases(cluster: &mut LocalCluster, released: &Release
         })
         .await;
         refused.kill();
-        start_with_key(cluster, name).await;
+        cluster.start_again(name).await;
     }
 }
 
@@ -331,11 +203,6 @@ async fn a_member_that_does_not_read_the_level_cannot_renew_its_membership() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = LocalCluster::start(dir.path(), &[]).await;
     let level = ClusterLevel::NEWEST.0;
-    until("the newest level", async || match cluster.status("ingester-0").await?.level {
-        reached if reached == level => Ok(()),
-        other => Err(other.to_string()),
-    })
-    .await;
     let control = cluster.control();
     let join = JoinRequest {
         cluster: "local".to_owned(),
@@ -347,7 +214,7 @@ async fn a_member_that_does_not_read_the_level_cannot_renew_its_membership() {
     let joined = control.join(join).await.expect("it reads the level");
     let renew = async |level| {
         let beat = HeartbeatRequest { node: joined.node, epoch: joined.epoch, level, ..Default::default() };
-        control.heartbeat(&ControlState::default(), beat).await.map(drop).map_err(|error| error.kind())
+        control.heartbeat(&ControlState::newest(), beat).await.map(drop).map_err(|error| error.kind())
     };
     assert_eq!(renew(level - 1).await, Err(ErrorKind::NotFound));
     assert_eq!(renew(level).await, Ok(()), "the membership itself had not ended");

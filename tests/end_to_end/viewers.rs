@@ -110,7 +110,6 @@ async fn a_panel_is_logged_and_blocked_by_its_name() {
     let flags = ["--config.file=norn.yml", "--web.enable-admin-api"];
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
     let api = norn.api();
-    crate::backfill::await_level(&api).await;
     for (action, panel, statuses) in [
         ("", "2", [400, 400, 200]),
         ("", "", [400, 400, 400]),

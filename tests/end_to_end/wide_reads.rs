@@ -69,13 +69,6 @@ async fn a_list_of_many_frames_is_whole_and_can_be_blocked() {
     let flags = ["--config.file=norn.yml", "--web.enable-admin-api"];
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
     let api = norn.api();
-    until("the newest level", async || {
-        match api.data("/api/v1/status/cluster", &[]).await?["level"].as_u64() {
-            Some(level) if level == u64::from(cluster::ClusterLevel::NEWEST.0) => Ok(()),
-            level => Err(format!("{level:?}")),
-        }
-    })
-    .await;
     assert_eq!(api.data("/api/v1/label/cluster/values", &[]).await, Ok(serde_json::json!([])));
     write_wide_series(&norn.address).await;
     assert_eq!(api.data("/api/v1/label/cluster/values", &[]).await, Ok(serde_json::json!(["eu"])));

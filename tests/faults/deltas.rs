@@ -236,11 +236,6 @@ async fn the_same_events_count_alike_as_deltas_and_as_totals() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut cluster = FaultsCluster::start_as(SHAPE, dir.path(), ProcessHost::local(PROCESSES)).await;
     let api = cluster.api();
-    until("the level at which deltas have origins", async || {
-        let level = api.data("/api/v1/status/cluster", &[]).await?["level"].as_u64();
-        if level >= Some(9) { Ok(()) } else { Err(format!("{level:?}")) }
-    })
-    .await;
     // With half of the seeds, deltas end just where windows and shards begin.
     let phase_ms = if random.percent(50) { 0 } else { random.between(1, TICK_MS) };
     let mut run = DeltaRun {

@@ -123,7 +123,6 @@ async fn a_shard_refuses_a_reader_that_does_not_know_its_split() {
     .await;
     assert!(read(SHARDS, time_ms).await, "before the border the old map is right");
     assert!(read(u32::MAX, end_ms).await, "this reader knows every shard");
-    assert!(read(0, end_ms).await, "release 0.3.0 names no shard");
     check_count(&cluster.api(), "many", time_ms).await;
 }
 

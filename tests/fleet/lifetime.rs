@@ -97,9 +97,10 @@ fn holds(seed: u64) -> bool {
     false
 }
 
-/// Returns the differences of the first step that has some. Odd seeds begin with the previous release.
+/// Returns the differences of the first step that has some. Odd seeds begin with the last release.
 async fn live(seed: u64, dir: &Path) -> Vec<String> {
-    let earlier = (seed % 2 == 1).then(|| program("NORN_TEST_RELEASED", None).join("0.3.0"));
+    let last_release = ::cluster::ClusterLevel::LAST_RELEASE.first_release().expect("it is in the table");
+    let earlier = (seed % 2 == 1).then(|| program("NORN_TEST_RELEASED", None).join(last_release));
     let schedule: Vec<LifeStep> = steps::draw(seed, earlier.is_some());
     let model = SampleModel::new(now_ms());
     let mut life = Life {

@@ -1,7 +1,7 @@
 //! The real control group with one replica, within the process, for tests of roles.
 //!
-//! The leader's duties do not run: a test places shards, raises the level and ends memberships with [`MemControl::apply`], so
-//! that nothing in it depends on time.
+//! The leader's duties do not run: a test places shards and ends memberships with [`MemControl::apply`], so that
+//! nothing in it depends on time.
 
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
@@ -91,7 +91,7 @@ impl MemControl {
         Self::new(connector, SHORT_LEASE).bootstrapped()
     }
 
-    /// Bootstraps a cluster without members.
+    /// Bootstraps a cluster of the newest level, without members.
     pub fn bootstrapped(self) -> Self {
         let settings = ClusterSettings {
             name: CLUSTER.to_owned(),
@@ -103,6 +103,7 @@ impl MemControl {
             ..ClusterSettings::default()
         };
         self.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
+        self.raise_level();
         self
     }
 

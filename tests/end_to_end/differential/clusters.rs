@@ -4,7 +4,7 @@
 //! of that value, some of them without the label, since the cluster puts it on them. Some lie in another cluster, and keep the label
 //! as their own. What does not have the label lies in a cluster without external labels. Two of the clusters are read by way of
 //! another querier. Then one is read as a store of Thanos. At last a cluster joins that has the same external label as another one and holds copies of its series.
-//! Where `NORN_TEST_PEER` names the binary of an earlier release, one cluster behind the other querier and one beside it run that.
+//! Where `NORN_TEST_PEER` names the binary of the last release, one cluster behind the other querier and one beside it run that.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use crate::harness::{
 const QUERIES: usize = 300;
 /// Labels with values that many series have.
 const LABELS: [(&str, [&str; 3]); 2] = [("job", ["api", "web", "home"]), ("instance", ["a:1", "b:2", "c:3"])];
-/// The clusters that may run an earlier release.
+/// The clusters that may run the last release.
 const EARLIER: [&str; 2] = ["cluster-1", "cluster-2"];
 /// How many series of 100 lie in a cluster that has another value.
 const ASTRAY_PERCENT: usize = 10;

@@ -9,7 +9,7 @@ use super::data::{self, send_series};
 use super::grammar::{QueryGrammar, QueryLanguage};
 use super::{FEATURES, PRINTED_MAX, QueryCase, SEED, TELLING_PERCENT_MIN, allowed, run, when};
 use crate::harness::{BinaryRelease, NornProcess, WrittenSeries, choose_seed, free_ports, until};
-use crate::real_programs::required_path;
+use crate::releases::{last_release, released_binary};
 use crate::tenants::{GRANTS, TenantClient};
 
 const QUERIES: usize = 200;
@@ -104,10 +104,10 @@ async fn a_tenant_gets_the_answers_of_a_norn_of_its_own() {
 }
 
 #[tokio::test]
-#[ignore = "needs release 0.2.0"]
-async fn so_it_does_over_clusters_of_which_one_knows_no_tenants() {
+#[ignore = "needs the released binaries"]
+async fn so_it_does_over_clusters_of_two_releases() {
     let dir = tempfile::tempdir().expect("a directory");
-    let earlier = Path::new(&required_path("NORN_TEST_RELEASED")).join("0.2.0");
+    let earlier = released_binary(last_release());
     let mut parts: [Vec<WrittenSeries>; 3] = Default::default();
     for series in data::all() {
         let home = JOBS.iter().position(|job| series.labels.iter().any(|(_, value)| value == job));

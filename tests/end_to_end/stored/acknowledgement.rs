@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use super::{pack, read_release, start_with_flags, stored, unpack};
+use super::{await_first_raise, pack, read_release, start_with_flags, stored, unpack};
 use crate::acknowledgements::{assert_kept, await_state, make_acknowledgement, post_silence};
 use crate::harness::{BinaryRelease, NornProcess, RemoteWriter, now_ms, series, until};
-use crate::summaries::await_newest_level;
 
 const RULES: &str = "groups: [{name: g, interval: 1s, rules: [{alert: Broken, expr: broken == 1}]}]\n";
 
@@ -27,7 +26,7 @@ async fn stores_a_directory_with_an_acknowledgement() {
     let dir = tempfile::tempdir().expect("a directory");
     let norn = start(BinaryRelease::Earlier(&binary), dir.path(), "rule_files: [rules.yml]\n").await;
     let api = norn.api();
-    await_newest_level(&api).await;
+    await_first_raise(&api).await;
     let sample = series("broken", &[], vec![(now_ms(), 1.0)]);
     RemoteWriter::new(&norn.address).write(&[sample]).await.expect("acknowledged");
     until("the alert", async || {

@@ -6,10 +6,9 @@ use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use serde_json::json;
 
-use super::{START_MS, STEP_MS, STEPS, pack, read_release, start, stored, unpack};
+use super::{START_MS, STEP_MS, STEPS, await_first_raise, pack, read_release, start, stored, unpack};
 use crate::harness::{BinaryRelease, NornProcess, RemoteWriter, series};
 use crate::sending::{receiver, serve, wait_for_log, wait_for_metric};
-use crate::summaries::await_newest_level;
 
 /// Serves a receiver that answers each request with a success and these headers, and returns its configuration.
 ///
@@ -38,7 +37,7 @@ async fn stores_a_directory_with_a_counted_url() {
     counts.insert("x-prometheus-remote-write-samples-written", 1.into());
     let norn = start(BinaryRelease::Earlier(&binary), dir.path(), &serve_receiver(counts).await).await;
     let api = norn.api();
-    await_newest_level(&api).await;
+    await_first_raise(&api).await;
     // The second sample is sent only after the URL is in the log. The third has a window cut, which a snapshot follows.
     for (sent, step) in [(1, 0), (2, 1), (3, STEPS - 1)] {
         write_one(&norn, step).await;

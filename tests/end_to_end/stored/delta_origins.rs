@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use super::{START_MS, STEP_MS, STEPS, ask, pack, read_release, start, stored, unpack, write};
+use super::{
+    START_MS, STEP_MS, STEPS, ask, await_first_raise, pack, read_release, start, stored, unpack, write,
+};
 use crate::harness::{ApiClient, BinaryRelease, until};
 use crate::otlp_deltas::{export, from_pod};
 
@@ -25,7 +27,7 @@ async fn stores_a_directory_with_delta_origins() {
     let dir = tempfile::tempdir().expect("a directory");
     let norn = start(BinaryRelease::Earlier(&binary), dir.path(), "").await;
     let api = norn.api();
-    crate::backfill::await_level(&api).await;
+    await_first_raise(&api).await;
     send_deltas(&api, 1).await;
     write(&norn, STEPS - 1).await;
     until("a snapshot with the deltas", async || {

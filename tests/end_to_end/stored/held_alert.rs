@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::{pack, read_release, start_with_flags, stored, unpack};
+use super::{await_first_raise, pack, read_release, start_with_flags, stored, unpack};
 use crate::harness::{BinaryRelease, NornProcess, now_ms, time_ms, until};
 
 /// The range is so short that any restart is a gap for it.
@@ -36,7 +36,7 @@ async fn stores_a_directory_with_a_held_alert() {
         std::env::var_os("NORN_TEST_STORES").map(PathBuf::from).expect("NORN_TEST_STORES names a binary");
     let dir = tempfile::tempdir().expect("a directory");
     let norn = start(BinaryRelease::Earlier(&binary), dir.path()).await;
-    crate::backfill::await_level(&norn.api()).await;
+    await_first_raise(&norn.api()).await;
     wait_for_evaluation(&norn).await;
     drop(norn);
     let norn = start(BinaryRelease::Earlier(&binary), dir.path()).await;

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use super::{
-    START_MS, STEP_MS, STEPS, ask, pack, read_release, start, start_with_flags, stored, unpack, write,
+    START_MS, STEP_MS, STEPS, ask, await_first_raise, pack, read_release, start, start_with_flags, stored,
+    unpack, write,
 };
 use crate::harness::{BinaryRelease, free_ports, until};
 use crate::sending::{receiver, run_order, wait_for_status};
@@ -28,7 +29,7 @@ async fn stores_a_directory_with_skipped_spans() {
     let norn =
         start_with_flags(BinaryRelease::Earlier(&binary), dir.path(), &configure_receiver(), &flags).await;
     let api = norn.api();
-    crate::backfill::await_level(&api).await;
+    await_first_raise(&api).await;
     for step in [0, 2, STEPS - 1] {
         write(&norn, step).await;
         wait_for_status(&api, "/0/skipped/1", Some(json!(START_MS + step * STEP_MS))).await;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use super::{START_MS, STEP_MS, ask, pack, read_release, start_with_flags, stored};
+use super::{START_MS, STEP_MS, ask, await_first_raise, pack, read_release, start_with_flags, stored};
 use crate::harness::BinaryRelease;
 
 const QUERY: &str = "failures_total";
@@ -18,7 +18,7 @@ async fn stores_a_directory_with_a_start_zero() {
     let flags = ["--enable-feature=created-timestamp-zero-ingestion".to_owned()];
     let norn = start_with_flags(BinaryRelease::Earlier(&binary), dir.path(), "", &flags).await;
     let api = norn.api();
-    crate::backfill::await_level(&api).await;
+    await_first_raise(&api).await;
     let [start_ns, time_ns] = [START_MS, START_MS + STEP_MS].map(|ms| (ms * 1_000_000).to_string());
     let points = json!([{"asDouble": 1.0, "startTimeUnixNano": start_ns, "timeUnixNano": time_ns}]);
     let sum = json!({"dataPoints": points, "isMonotonic": true, "aggregationTemporality": 2});

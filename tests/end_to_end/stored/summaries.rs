@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use super::{START_MS, STEP_MS, STEPS, ask, pack, read_release, start, stored, unpack};
+use super::{START_MS, STEP_MS, STEPS, ask, await_first_raise, pack, read_release, start, stored, unpack};
 use crate::harness::{BinaryRelease, RemoteWriter, series};
-use crate::summaries::{await_newest_level, await_summarized_block, count_summaries_read};
+use crate::summaries::{await_summarized_block, count_summaries_read};
 
 /// The first of the twelve windows that become a block of level 2 begins here.
 const FIRST_STEP: i64 = -32;
@@ -27,7 +27,7 @@ async fn stores_a_directory_with_summaries() {
     let dir = tempfile::tempdir().expect("a directory");
     let norn = start(BinaryRelease::Earlier(&binary), dir.path(), "").await;
     let api = norn.api();
-    await_newest_level(&api).await;
+    await_first_raise(&api).await;
     let sample = |step: i64| (START_MS + step * STEP_MS, ((step - FIRST_STEP) % 20) as f64 / 2.0);
     let counter = series("summarized_total", &[], (FIRST_STEP..STEPS).map(sample).collect());
     RemoteWriter::new(&norn.address).write(&[counter]).await.expect("acknowledged");

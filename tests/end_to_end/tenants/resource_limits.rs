@@ -134,7 +134,6 @@ async fn limits_and_blocks_hold_at_every_entrance_of_a_cluster() {
     put_resources(&kubernetes, &target);
     let [own, _, root] = TenantClient::all(cluster.api().address());
     let [own_at_second, other_at_second, _] = TenantClient::all(&second);
-    root.until_newest_level().await;
     check_rules_and_monitors(&own, &kubernetes).await;
     check_rate(&cluster, &other_at_second).await;
 

@@ -85,7 +85,7 @@ impl TenantClient {
     }
 }
 
-/// Returns further grants, by which the tokens of [`super::GRANTS`] may upload. Earlier releases do not know that right.
+/// Returns further grants, by which the tokens of [`super::GRANTS`] may upload.
 pub(super) fn grant_rules() -> String {
     super::GRANTS.replace("grants:", "").replace("may: [", "may: [rules, ")
 }

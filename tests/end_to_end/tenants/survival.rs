@@ -1,16 +1,17 @@
 //! Tenants stay apart through a rolling upgrade and a recovery.
 
 use std::fs;
-use std::path::Path;
+
+use cluster::ClusterLevel;
 
 use super::brake::until_blocked;
 use super::{FLAGS, TenantClient, configure, described_write};
 use crate::harness::{
-    BinaryRelease, LocalCluster, NornProcess, SHIP_EACH_SECOND, free_ports, norn_command, now_ms,
-    recover_bucket, series, until,
+    BinaryRelease, LocalCluster, NornProcess, SHIP_EACH_SECOND, free_ports, now_ms, recover_bucket, series,
+    until,
 };
-use crate::real_programs::required_path;
 use crate::recovery::shipped;
+use crate::releases::{admin_level, await_level, last_release, released_binary};
 
 const ACCESS: &str = "tenants: {a: {limits: {query_range: 1h}}}";
 
@@ -47,8 +48,8 @@ async fn check_metadata(address: &str, step: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
-async fn tenants_stay_apart_through_an_upgrade_from_0_3() {
-    let binary = Path::new(&required_path("NORN_TEST_RELEASED")).join("0.3.0");
+async fn tenants_stay_apart_through_an_upgrade() {
+    let binary = released_binary(last_release());
     let dir = tempfile::tempdir().expect("a directory");
     configure(dir.path(), "scrape_configs: [{job_name: norn}]", "", ACCESS);
     let flags = [FLAGS[0], "--web.enable-admin-api"].map(str::to_owned);
@@ -57,9 +58,6 @@ async fn tenants_stay_apart_through_an_upgrade_from_0_3() {
             .await;
     let address = cluster.api().address().to_owned();
     let [own, _, root] = TenantClient::all(&address);
-    let block = async || {
-        root.api.post("/api/v1/admin/blocked_queries", &[("pattern", "up")]).await.expect("an answer")
-    };
     write_both(&address, "before").await;
     for name in [
         "ingester-0",
@@ -81,16 +79,11 @@ async fn tenants_stay_apart_through_an_upgrade_from_0_3() {
             metadata.as_object().is_some_and(|families| families.keys().eq(["queue_length"])),
             "{name}: {metadata}"
         );
-        if name == "querier" {
-            let (status, text) = block().await;
-            assert!(status == 503 && text.contains("level 5"), "{status} {text}");
-        }
     }
-    let file = format!("--config.file={}", cluster.configuration("ingester-0").display());
-    let raised = norn_command().args(["admin", "level", "raise", &file]).output();
-    assert!(raised.expect("the binary starts").status.success());
-    root.until_newest_level().await;
-    assert_eq!(block().await.0, 200);
+    admin_level(&cluster, BinaryRelease::Today, "raise").await;
+    await_level(&root.api, ClusterLevel::NEWEST).await;
+    let blocked = root.api.post("/api/v1/admin/blocked_queries", &[("pattern", "up")]).await;
+    assert_eq!(blocked.expect("an answer").0, 200);
     until_blocked(&own.api, "up", "blocked").await;
     write_both(&address, "after").await;
     check_apart(&address).await;
@@ -104,7 +97,6 @@ async fn tenants_and_blocked_queries_outlive_the_loss_of_all_disks() {
     let flags = [FLAGS[0], SHIP_EACH_SECOND, "--web.enable-admin-api"];
     let mut lost = NornProcess::standalone(dir.path(), free_ports(1), &flags).await;
     let [_, _, root] = TenantClient::all(&lost.address);
-    root.until_newest_level().await;
     let block = [("pattern", "up"), ("reason", "ask Ann")];
     assert_eq!(root.api.post("/api/v1/admin/blocked_queries", &block).await.expect("an answer").0, 200);
     write_both(&lost.address, "before").await;

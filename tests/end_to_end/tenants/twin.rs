@@ -28,10 +28,7 @@ async fn start(dir: &Path, pager: &WebhookInbox, targets: &[(&str, &ScrapeTarget
         }],
     });
     fs::write(dir.join("alertmanager.yml"), routes.to_string()).expect("a file");
-    let norn = start_standalone(dir).await;
-    let [_, _, root] = TenantClient::all(&norn.address);
-    root.until_newest_level().await;
-    norn
+    start_standalone(dir).await
 }
 
 async fn write_own(own: &TenantClient, time_ms: i64) {

@@ -19,7 +19,7 @@ use futures::future::join_all;
 use self::fleet::{Change, EarlierHub, Fleet, Shape};
 use self::leaves::Leaves;
 use crate::harness::{RandomNumbers, choose_seed};
-use crate::real_programs::required_path;
+use crate::releases::{last_release, released_binary};
 
 /// Each seed makes all of these, in an order of its own.
 const CHANGES: [Change; 8] = [
@@ -81,8 +81,8 @@ async fn the_top_reads_what_can_be_reached_and_names_the_rest() {
 
 #[tokio::test]
 #[ignore = "needs the released binaries: NORN_TEST_RELEASED"]
-async fn fleets_work_with_members_of_0_7() {
-    let binary = Path::new(&required_path("NORN_TEST_RELEASED")).join("0.7.0");
+async fn fleets_work_with_members_of_the_last_release() {
+    let binary = released_binary(last_release());
     let shapes = [Shape::Tiers, Shape::Tiers, Shape::Diamond, Shape::Diamond];
     Box::pin(run_fleets(&shapes, Some(&binary))).await;
 }

@@ -60,11 +60,6 @@ impl LifetimeCluster {
         }
     }
 
-    /// Returns whether no process runs the earlier release.
-    pub(super) fn is_upgraded(&self) -> bool {
-        self.upgraded.len() == PROCESSES.len()
-    }
-
     /// Returns a process's address for HTTP (0), gRPC (1) or OpenTelemetry (2).
     pub(super) fn address(&self, name: &str, kind: u16) -> String {
         let number = PROCESSES.iter().position(|known| *known == name).expect("a known process") as u16;

@@ -68,10 +68,7 @@ impl Life {
             let start_ms = end_ms - STEP_MS * [2, 5, 12, 40][self.random.below(4)];
             self.compare_query(&reference, query, [start_ms, end_ms, STEP_MS], &[pushdown]).await;
         }
-        // Earlier releases have known faults there.
-        if self.cluster.is_upgraded() {
-            self.compare_intervals(&reference, pushdown).await;
-        }
+        self.compare_intervals(&reference, pushdown).await;
         let ends_ms = [end_ms, end_ms - self.random.between(0, 100_000), self.model.history_border_ms(2)];
         let stop_ms = ends_ms[self.random.below(3)];
         let start_ms = stop_ms - [8000, 25_000, 70_000][self.random.below(3)];

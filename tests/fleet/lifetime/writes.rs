@@ -8,7 +8,7 @@ use proto::prometheus::{BucketSpan, Histogram, Label, Sample, TimeSeries, WriteR
 use serde_json::{Value, json};
 
 use super::Life;
-use super::model::{ModelSeries, RESOLUTION_MS, SampleKey, SampleWrite, labels};
+use super::model::{ModelSeries, SampleKey, SampleWrite, labels};
 use crate::harness::{ResultLabels, now_ms};
 
 const INTERVAL_MS: i64 = 2000;
@@ -91,11 +91,7 @@ impl Life {
         let first_ms = self.model.history_border_ms(0);
         let mut times_ms: BTreeSet<i64> =
             (0..12).map(|_| first_ms + 1000 * self.random.between(0, 1200)).collect();
-        // Earlier releases count those in another interval.
-        times_ms.retain(|time_ms| time_ms % RESOLUTION_MS != 0);
-        if self.cluster.is_upgraded() {
-            times_ms.insert(self.model.history_border_ms(self.random.between(1, 4)));
-        }
+        times_ms.insert(self.model.history_border_ms(self.random.between(1, 4)));
         self.write_to_some(6, &Vec::from_iter(times_ms)).await;
     }
 

@@ -30,7 +30,8 @@ pub enum BinaryRelease<'a> {
 }
 
 impl BinaryRelease<'_> {
-    pub(super) fn command(self) -> Command {
+    /// Returns a command of this binary, without arguments.
+    pub fn command(self) -> Command {
         match self {
             Self::Today => norn_command(),
             Self::Earlier(binary) => Command::new(binary),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -82,7 +83,7 @@ impl LocalCluster {
             launcher.log_text().lines().filter_map(|line| ListedProcess::read(dir, line)).collect();
         let notifies = more.iter().any(|flag| flag.starts_with("--alertmanager.config-file="));
         assert_eq!(nodes.len(), PROCESSES + usize::from(notifies), "{}", launcher.log_text());
-        // Release 0.1.0 knows no key.
+        // The launcher makes no key if the configuration names one.
         let keys = ClusterKeys::open(&dir.join("data/cluster/key")).ok().map(Arc::new);
         let connector = Connector::new(CallCredentials { keys, tls: None });
         Self {
@@ -93,6 +94,16 @@ impl LocalCluster {
             added: BTreeMap::new(),
             connector,
         }
+    }
+
+    /// Stops all processes as an operator does, and starts the cluster again on the same ports with the binary of a release.
+    pub async fn restart(mut self, release: BinaryRelease<'_>, more: &[String]) -> Self {
+        assert!(self.again.is_empty(), "only the launcher's own processes stop with it");
+        self.launcher.stop().await;
+        // The table and the line about readiness are read from this log.
+        fs::remove_file(self.dir.join("launcher.log")).expect("the launcher wrote it");
+        let first = self.launcher.address.parse::<SocketAddr>().expect("an address").port();
+        Self::start_release(release, &self.dir, first, more).await
     }
 
     /// Returns the querier's API.

@@ -3,20 +3,15 @@
 use cluster::{ClusterLevel, ClusterSettings, ControlCommand, ControlState, MemberRole};
 use model::{BlockId, BlockMeta, BlockRange};
 use proto::connect::{Connector, MESSAGE_BYTES_MAX};
-use proto::control::WatchRequest;
-use proto::control::control_client::ControlClient;
-use proto::control::watch_event::Event;
-use tests::control::{CONTROL_ADDRESS, LONG_LEASE, MemControl};
-use tonic::Status;
+use tests::control::{LONG_LEASE, MemControl};
 
-const LEVEL_OF_0_2_0: ClusterLevel = ClusterLevel(3);
 /// Few blocks with a long label are much faster to decode than many, and only the bytes matter here.
 const BLOCK_BYTES: usize = 1 << 16;
 
-/// Restores a state of more than this size.
+/// Restores a state of more than this size, which release 0.2.0 left in its bucket.
 async fn restored(connector: &Connector, bytes: usize) -> MemControl {
     let mut lost = ControlState::default();
-    lost.level = LEVEL_OF_0_2_0;
+    lost.level = ClusterLevel(3);
     lost.apply(ControlCommand::Establish { settings: ClusterSettings::default(), ingesters: Vec::new() });
     for number in 0..(bytes / BLOCK_BYTES) as i64 {
         let meta = BlockMeta {
@@ -33,41 +28,17 @@ async fn restored(connector: &Connector, bytes: usize) -> MemControl {
     control
 }
 
-async fn watch_as_0_2_0(connector: &Connector) -> Result<Event, Status> {
-    let channel = connector.channel(CONTROL_ADDRESS).expect("it is served");
-    let mut client = ControlClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let mut events = client.watch(WatchRequest::default()).await?.into_inner();
-    loop {
-        if let Some(event) = events.message().await?.expect("the stream goes on").event {
-            return Ok(event);
-        }
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_state_larger_than_a_message_is_restored_and_watched() {
     let connector = Connector::default();
     let control = restored(&connector, MESSAGE_BYTES_MAX).await;
-    assert_eq!(control.state().level, ClusterLevel::RESTORE_IN_PARTS);
+    let state = control.state();
+    assert_eq!(state.level, ClusterLevel::LAST_RELEASE);
+    assert_eq!(state.encoded_bytes(), state.encode().len() as u64);
     let session = control.session(MemberRole::Querier, "new").await;
     let later = control.add_member(MemberRole::Gateway, "later", "");
     session.watch().wait_for(|state| state.members.contains_key(&later)).await.expect("it follows");
     assert!(session.state().catalogue == control.state().catalogue);
-    let refusal = watch_as_0_2_0(&connector).await.map(drop).expect_err("it cannot receive that much");
-    assert!(refusal.message().contains("upgrade"), "{refusal}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn what_the_previous_release_could_read_stays_readable() {
-    let connector = Connector::default();
-    let control = restored(&connector, 2 << 20).await;
-    let state = control.state();
-    assert_eq!(state.level, LEVEL_OF_0_2_0);
-    let Ok(Event::Snapshot(whole)) = watch_as_0_2_0(&connector).await else {
-        panic!("a snapshot comes first")
-    };
-    assert!(whole == state.encode());
-    assert_eq!(state.encoded_bytes(), whole.len() as u64);
 }
 
 #[tokio::test(flavor = "multi_thread")]

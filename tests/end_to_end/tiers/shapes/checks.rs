@@ -1,7 +1,4 @@
 //! What a fleet must show, given what has happened to it.
-//!
-//! A hub of an earlier release is held only to what that release did: it may not take a second way, and its lost clusters show in
-//! answers, but not in the top's status.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -65,27 +62,15 @@ impl Fleet {
 
     /// Returns each set of leaves that the top may read once the fleet has settled.
     fn list_outcomes(&self, leaves: &Leaves) -> Vec<ReadLeaves> {
-        let through = |region: usize, is_working: bool| -> ReadLeaves {
-            self.list(region)
-                .filter(|link| self.leads_through(link, leaves) == is_working)
-                .map(|link| link.leaf)
-                .collect()
-        };
-        let [west, east] = [0, 1].map(|region| through(region, true));
+        let [west, east]: [ReadLeaves; 2] = [0, 1].map(|region| {
+            self.list(region).filter(|link| self.leads_through(link, leaves)).map(|link| link.leaf).collect()
+        });
         if self.shape.has_replicas() {
             // One replica answers for the entry.
             let count = west.len().max(east.len());
             return [west, east].into_iter().filter(|read| read.len() == count).collect();
         }
-        let mut outcomes = vec![&west | &east];
-        if self.has_earlier_hub() {
-            for doubtful in &through(0, false) | &through(1, false) {
-                let without: Vec<_> =
-                    outcomes.iter().map(|read| read - &ReadLeaves::from([doubtful])).collect();
-                outcomes.extend(without);
-            }
-        }
-        outcomes
+        vec![&west | &east]
     }
 
     /// Returns whether a text names each missing leaf that is `needed`, or the region that is to blame, and no leaf that is read.
@@ -95,10 +80,9 @@ impl Fleet {
                 text.contains(HUBS[region]) && self.list(region).any(|link| link.leaf == leaf)
             })
         };
-        let has_broken_link = |leaf: usize| self.links.iter().any(|link| link.leaf == leaf && !link.is_open);
         (0..LEAVES.len()).all(|leaf| {
             if read.contains(&leaf) || self.contents.unlisted == Some(leaf) {
-                !names_leaf(text, leaf) || (self.has_earlier_hub() && has_broken_link(leaf))
+                !names_leaf(text, leaf)
             } else {
                 !is_needed(leaf) || names_leaf(text, leaf) || blames_region(leaf)
             }
@@ -107,15 +91,10 @@ impl Fleet {
 
     /// Fails the test for an answer that is wrong and does not say so.
     fn assert_true(&self, query: &str, values: &[&str], response: &Value) {
-        // An earlier top leaves out the spokes of a cluster that has never answered.
-        let is_excused =
-            self.hubs[TOP].earlier.is_some() && values.contains(&"edge") && !values.contains(&"eu");
         let truths =
             [self.contents, self.former_contents].map(|contents| contents.sum(&contents.listed(), values));
         assert!(
-            is_excused
-                || !is_unqualified(response)
-                || truths.iter().any(|truth| truth == value(response).unwrap_or("0")),
+            !is_unqualified(response) || truths.iter().any(|truth| truth == value(response).unwrap_or("0")),
             "{query} should be one of {truths:?}: {response} after {:#?}",
             self.history
         );
@@ -128,16 +107,11 @@ impl Fleet {
         let partial = ask(&top.norn, query, &[("time", &leaves.time), ("partial_response", "true")]).await;
         self.assert_true(query, values, &partial);
         let listed = self.contents.listed();
-        let may_forget_spoke = top.earlier.is_some() && !values.contains(&"eu");
-        let is_needed = |leaf: usize| {
-            self.contents.share(leaf, values) > 0 && !(may_forget_spoke && LEAVES[leaf] == "eu")
-        };
+        let is_needed = |leaf: usize| self.contents.share(leaf, values) > 0;
         let is_shown = |read: &ReadLeaves| {
             let spells_read_leaves = values.iter().all(|name| read.iter().any(|leaf| LEAVES[*leaf] == *name));
             let is_complete = *read == listed || (self.has_labels && spells_read_leaves);
-            let must_be_plain = is_complete
-                && self.trouble.is_none()
-                && !(self.has_earlier_hub() && self.links.iter().any(|link| !link.is_open));
+            let must_be_plain = is_complete && self.trouble.is_none();
             partial["status"] == "success"
                 && value(&partial).unwrap_or("0") == self.contents.sum(read, values)
                 && self.names_the_missing(&partial["warnings"].to_string(), read, is_needed)
@@ -156,7 +130,7 @@ impl Fleet {
             stores["query"].as_array().into_iter().flatten().filter(|store| !store["lastError"].is_null());
         let errors: String =
             failing.map(|store| format!("{} {}", store["name"], store["lastError"])).collect();
-        let is_shown = |read: &ReadLeaves| self.names_the_missing(&errors, read, |_| !self.has_earlier_hub());
+        let is_shown = |read: &ReadLeaves| self.names_the_missing(&errors, read, |_| true);
         if self.list_outcomes(leaves).iter().any(is_shown) {
             Ok(())
         } else {
@@ -250,8 +224,8 @@ impl Fleet {
         assert_eq!(paged, [[of_west], [of_east]]);
         let listed = self.hubs[TOP].norn.api().json("/api/v1/rules").await.expect("it answers");
         let alarms = listed["data"]["alarms"].to_string();
-        assert!(alarms.contains(&format!(r#""entry":"{of_east}""#)), "{alarms}");
-        let is_passed_on = alarms.contains(&format!(r#""entry":"{of_west}""#));
-        assert!(is_passed_on || self.has_earlier_hub(), "{alarms}");
+        for entry in [of_west, of_east] {
+            assert!(alarms.contains(&format!(r#""entry":"{entry}""#)), "{alarms}");
+        }
     }
 }

@@ -208,10 +208,6 @@ impl Fleet {
         }
     }
 
-    pub(super) fn has_earlier_hub(&self) -> bool {
-        self.hubs.iter().any(|hub| hub.earlier.is_some())
-    }
-
     fn set_link(&mut self, number: usize, quality: LinkQuality) {
         let link = &mut self.links[number];
         link.is_open = matches!(quality, LinkQuality::Open(_));
@@ -288,8 +284,6 @@ impl Fleet {
                 let trouble = if self.random.percent(50) { Trouble::Dead } else { Trouble::Unheard };
                 self.start_trouble(trouble).await;
             }
-            // Earlier releases take an empty file for an empty list, and do not follow a name.
-            Change::RestartWithEmptyList | Change::MoveName if self.has_earlier_hub() => {}
             Change::RestartWithEmptyList => self.start_trouble(Trouble::UnknownList).await,
             Change::EditList => {
                 let unlisted = Some(self.random.below(LEAVES.len()));
