@@ -1,7 +1,7 @@
 # The image: one static program, its licence notices, and what it looks for in a file system. Each architecture is built on a machine of its own kind:
 #
-#   docker build -t REGISTRY/norn:0.9.0-amd64 .
-#   docker buildx imagetools create -t REGISTRY/norn:0.9.0 REGISTRY/norn:0.9.0-amd64 REGISTRY/norn:0.9.0-arm64
+#   docker build -t REGISTRY/norn:0.10.0-amd64 .
+#   docker buildx imagetools create -t REGISTRY/norn:0.10.0 REGISTRY/norn:0.10.0-amd64 REGISTRY/norn:0.10.0-arm64
 FROM rust:1-bookworm AS build
 WORKDIR /source
 # This file chooses the compiler, whichever one the image has.

@@ -12,6 +12,8 @@ import yaml  # type: ignore[import-untyped, unused-ignore]
 Tree = dict[str, Any]
 
 CHART = Path(__file__).resolve().parent / "norn"
+RELEASED = CHART.parent / "released"
+LAST_CHART = RELEASED / "norn-0.9.0.tgz"
 BUCKET: Tree = {"objectStore": {"bucket": "blocks"}}
 SPOKE: Tree = {"mode": "spoke", "prometheusConfig": {"remote_write": [{"url": "http://127.0.0.1:1/api/v1/write"}]}}
 

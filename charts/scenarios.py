@@ -3,7 +3,7 @@
 
     scenarios.py --image registry.example.com/norn --bucket norn-test --region eu-west-1 [SCENARIO...]
 
-The image needs two tags: the chart's appVersion, and 0.2.0. Needs bash, kubectl, helm, three nodes in three zones and a default
+The image needs two tags: the chart's appVersion, and 0.9.0. Needs bash, kubectl, helm, three nodes in three zones and a default
 storage class. The scenario `eks` makes the class gp3, which stays; if it exists, give --eks-set storageClass.create=false.
 The pages' namespaces (monitoring, eu, us, hub, edge) must not exist, and are deleted afterwards. Objects stay in the bucket, under
 a new prefix for each scenario. Requests and replicas are lowered to fit small nodes.
@@ -203,7 +203,7 @@ def fleet(site: Site) -> None:
 def upgrade(site: Site) -> None:
     site.namespace("monitoring")
     site.run(
-        "helm install norn charts/released/norn-0.2.0.tgz -n monitoring --wait --set image.repository=REGISTRY/norn"
+        "helm install norn charts/released/norn-0.9.0.tgz -n monitoring --wait --set image.repository=REGISTRY/norn"
         " --set objectStore.bucket=BUCKET --set objectStore.region=REGION"
     )
     with samples_survive():

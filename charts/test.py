@@ -61,6 +61,7 @@ REFUSED = [
     ({**BUCKET, "ingestor": {}}, "ingestor"),
     ({**BUCKET, "ingester": {"replica": 5}}, "replica"),
     ({**BUCKET, "ingester": {"replicas": 2}}, "a cluster needs 3"),
+    ({**BUCKET, "ingester": {"replicas": 0}}, "a cluster needs 3"),
     ({**BUCKET, "retention": {"raw": "15 days"}}, "retention"),
     ({**BUCKET, "gateway": {"cacheSize": "10GB"}}, "gateway.cacheSize"),
     ({**BUCKET, "alertmanager": {"config": {"route": {}}, "existingSecret": "s"}}, "exclude one another"),
@@ -305,7 +306,7 @@ def receiver_secret_faults() -> Iterator[str]:
 
 
 def retention_faults() -> Iterator[str]:
-    """No values of 0.2.0 keep samples for less time than they did with its default of 15d."""
+    """Only retention.raw shortens the retention below 15d, which installations with a shorter one in prometheusConfig have."""
     cases = [("", "", None), ("7d", "", "7d"), ("90d", "7d", "90d"), ("", "2w23h", "15d"), ("", "15d", None), ("", "1y", None)]
     for raw, of_prometheus, expected in cases:
         config = {"storage": {"tsdb": {"retention": {"time": of_prometheus}}}} if of_prometheus else {}

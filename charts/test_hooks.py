@@ -1,11 +1,8 @@
 """Hooks, tests and the recovery Job."""
 
-import shutil
-import tempfile
 import unittest
-from pathlib import Path
 
-from rendering import BUCKET, CHART, SPOKE, Release, Tree, parse_values, preset, read, read_commands
+from rendering import BUCKET, CHART, LAST_CHART, SPOKE, Release, Tree, parse_values, preset, read, read_commands
 
 
 class Hooks(unittest.TestCase):
@@ -79,12 +76,20 @@ class Hooks(unittest.TestCase):
             self.assertEqual(old != new, restarts, values)
             self.assertEqual(both[0].planned()["INGESTERS"] != both[1].planned()["INGESTERS"], restarts, values)
 
-    def test_the_preflight_has_the_flags_of_0_6_whatever_the_tag(self) -> None:
-        with tempfile.TemporaryDirectory() as directory:
-            shutil.unpack_archive(CHART.parent / "released/norn-0.6.0.tgz", directory)
-            released = Release(BUCKET, chart=Path(directory, "norn")).args("norn-preflight")
-        for tag in ("", "0.6.0", "2298fc2e"):
+    def test_the_preflight_has_the_flags_of_the_last_release_whatever_the_tag(self) -> None:
+        released = Release(BUCKET, chart=LAST_CHART).args("norn-preflight")
+        for tag in ("", "0.9.0", "a7d8435f"):
             self.assertEqual(Release(BUCKET, {"image": {"tag": tag}}).args("norn-preflight"), released)
+
+    def test_the_coming_image_asks_the_running_cluster_before_any_pod_changes(self) -> None:
+        cases: list[Tree] = [{}, preset("large"), {"doctor": {"allowDegraded": True}}, {"image": {"tag": "other"}}]
+        for values in cases:
+            release = Release(BUCKET, values)
+            self.assertIn("pre-upgrade", release.named("Job")["norn-preflight"]["metadata"]["annotations"]["helm.sh/hook"])
+            preflight, ingester = (release.pod(name)["containers"][0] for name in ("norn-preflight", "norn-ingester"))
+            self.assertEqual(preflight["image"], ingester["image"])
+            self.assertIn("--skip=credentials,bucket,clusters", preflight["args"])
+            self.assertTrue(release.file("norn.yml", "norn-preflight")["norn"]["cluster"]["ingesters"])
 
     def test_the_check_of_receivers_can_be_skipped(self) -> None:
         args = Release(BUCKET, {"doctor": {"skip": ["receivers"], "warnOnly": ["receivers"]}}).args("norn-doctor")

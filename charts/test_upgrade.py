@@ -1,4 +1,4 @@
-"""Upgrades from the packaged charts of releases. A template answers `lookup` in place of the API server; scenarios.py asks a real one."""
+"""Upgrades from the packaged chart of the last release. A template answers `lookup` in place of the API server; scenarios.py asks a real one."""
 
 import json
 import re
@@ -8,12 +8,13 @@ import unittest
 from pathlib import Path
 
 import yaml  # type: ignore[import-untyped, unused-ignore]
-from rendering import BUCKET, CHART, SPOKE, Release, Tree, parse_values, preset, read, read_commands
+from rendering import BUCKET, CHART, LAST_CHART, RELEASED, SPOKE, Release, Tree, parse_values, preset, read, read_commands
 
 # Finds the kind and the name of a lookup.
 LOOKUP = re.compile(r'lookup "[\w/]+" "(\w+)" \S+ ("[\w-]*"|[$.]\w+|\((?:[^()]|\([^()]*\))*\))')
 KNOWN_NAMES = {"Namespace": "kube-system", "ServiceAccount": "default", "PersistentVolumeClaim": "data-norn-minio-0"}
 ROLES = ("ingester", "querier", "gateway", "compactor", "scraper", "ruler")
+REUSED_DEFAULTS = RELEASED / "reused-defaults.yaml"
 UNITS = {"": 1, "m": 0.001, "Mi": 2**20, "Gi": 2**30}
 
 
@@ -52,9 +53,8 @@ def orphan_pods(release: Release) -> list[Tree]:
 class Upgrade(unittest.TestCase):
     def setUp(self) -> None:
         directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        shutil.unpack_archive(CHART.parent / "released/norn-0.2.0.tgz", directory)
+        shutil.unpack_archive(LAST_CHART, directory)
         self.old = directory / "norn"
-        self.directory = directory
         self.forbidden: list[str] = []
         self.new = directory / "new"
         shutil.copytree(CHART, self.new)
@@ -79,6 +79,11 @@ class Upgrade(unittest.TestCase):
         """Installs into a cluster without sets, in which a lookup finds objects of these kinds."""
         return self.render_beside([known_object(kind) for kind in kinds], *layers)
 
+    def reuse_defaults(self) -> None:
+        """Gives both charts the oldest defaults that --reuse-values can have passed on."""
+        for chart in (self.old, self.new):
+            shutil.copy(REUSED_DEFAULTS, chart / "values.yaml")
+
     def assert_applies(self, before: Release, after: Release) -> None:
         for name, fields in immutable(before).items():
             self.assertEqual(immutable(after)[name], fields, name)
@@ -88,31 +93,11 @@ class Upgrade(unittest.TestCase):
             before = Release(BUCKET, *(preset(name, self.old) for name in names), chart=self.old)
             self.assert_applies(before, self.upgrade(before, BUCKET, *map(preset, names)))
 
-    def test_the_values_of_0_3_change_nothing_immutable_and_no_setting(self) -> None:
-        self.assert_values_change_nothing("0.3.0")
-
-    def test_the_values_of_0_4_change_nothing_immutable_and_no_setting(self) -> None:
-        self.assert_values_change_nothing("0.4.0")
-
-    def test_the_values_of_0_5_change_nothing_immutable_and_no_setting(self) -> None:
-        self.assert_values_change_nothing("0.5.0")
-
-    def test_the_values_of_0_6_change_nothing_immutable_and_no_setting(self) -> None:
-        self.assert_values_change_nothing("0.6.0")
-
-    def test_the_values_of_0_7_change_nothing_immutable_and_no_setting(self) -> None:
-        self.assert_values_change_nothing("0.7.0")
-
-    def test_the_values_of_0_8_change_nothing_immutable_and_no_setting(self) -> None:
-        self.assert_values_change_nothing("0.8.0")
-
-    def assert_values_change_nothing(self, version: str) -> None:
-        shutil.unpack_archive(CHART.parent / f"released/norn-{version}.tgz", self.directory / version)
-        released = self.directory / version / "norn"
-        shutil.copy(released / "values.yaml", self.new)
+    def test_the_values_of_the_last_release_change_nothing_immutable_and_no_setting(self) -> None:
+        shutil.copy(self.old / "values.yaml", self.new)
         for names in ([], ["eks"], ["eks", "large", "minio"]):
-            values = [BUCKET, *(preset(name, released) for name in names)]
-            before = Release(*values, chart=released)
+            values = [BUCKET, *(preset(name, self.old) for name in names)]
+            before = Release(*values, chart=self.old)
             after = self.upgrade(before, *values)
             self.assert_applies(before, after)
             for name in ("norn.yml", "objstore.yml"):
@@ -143,12 +128,10 @@ class Upgrade(unittest.TestCase):
                 self.assertNotIn("memory", release.notes)
 
     def test_no_request_grows_where_the_installed_pods_cannot_be_seen(self) -> None:
-        shutil.unpack_archive(CHART.parent / "released/norn-0.5.0.tgz", self.directory / "0.5.0")
-        released = self.directory / "0.5.0/norn"
         routing = {"route": {"receiver": "none"}, "receivers": [{"name": "none"}]}
         own = {"alertmanager": {"config": routing}, "ingester": {"resources": {"limits": {"memory": "8Gi"}}}}
         for name, values in (("eks", BUCKET | own), ("large", BUCKET), ("single", {}), ("spoke", SPOKE)):
-            before = Release(preset(name, released), values, chart=released)
+            before = Release(preset(name, self.old), values, chart=self.old)
             after = Release(preset(name), values)
             for workload in before.named("StatefulSet", "Deployment"):
                 self.assertEqual(list_memory(after, "requests", workload), list_memory(before, "requests", workload), name)
@@ -216,15 +199,13 @@ class Upgrade(unittest.TestCase):
         for release, gib in ((forgetful, 100), (enlarged, 200)):
             self.assertEqual(release.file("norn.yml")["norn"]["storage"]["retention_size"], f"{gib << 30}B")
 
-    def test_the_own_keys_of_a_role_win_as_in_0_5(self) -> None:
+    def test_the_own_keys_of_a_role_win(self) -> None:
         own = {"gateway": {"extraEnv": [{"name": "AWS_ACCESS_KEY_ID", "value": "reader"}]}}
         containers = Release(BUCKET, own, {"objectStore": {"existingSecret": "keys"}}).pod("norn-ingester")["containers"]
         self.assertEqual({one["name"] for one in containers if "NORN_AWS_KEYS_DIR" in str(one["env"])}, {"ingester", "compactor"})
 
     def test_limits_as_low_as_the_requests_of_a_release_stay_valid(self) -> None:
-        for package in sorted(CHART.parent.glob("released/norn-*.tgz")):
-            shutil.unpack_archive(package, self.directory / package.stem)
-            defaults = read(self.directory / package.stem / "norn/values.yaml")
+        for defaults in map(read, (REUSED_DEFAULTS, self.old / "values.yaml")):
             limits = {role: defaults[role]["resources"]["requests"] for role in ROLES}
             release = Release(BUCKET, {role: {"resources": {"limits": limits[role]}} for role in ROLES})
             pods = map(release.pod, release.named("StatefulSet", "Deployment"))
@@ -232,7 +213,7 @@ class Upgrade(unittest.TestCase):
             for role in ROLES:
                 for name, limit in limits[role].items():
                     request = resources[role]["requests"][name]
-                    self.assertLessEqual(parse_quantity(request), parse_quantity(limit), f"{package.name}: {role}")
+                    self.assertLessEqual(parse_quantity(request), parse_quantity(limit), role)
 
     def test_only_the_large_values_let_pushes_wait(self) -> None:
         flag = "--enable-feature=join-pushes"
@@ -240,8 +221,8 @@ class Upgrade(unittest.TestCase):
         self.assertIn(flag, Release(BUCKET, preset("large")).args("norn-ingester"))
 
     def test_reused_values_lack_the_new_defaults(self) -> None:
-        shutil.copy(self.old / "values.yaml", self.new)
-        for values in (BUCKET, preset("minio", self.old), read(CHART.parent / "released/all-values-0.2.0.yaml")):
+        self.reuse_defaults()
+        for values in (BUCKET, preset("minio", self.old), read(CHART / "ci/all-values.yaml")):
             before = Release(values, chart=self.old)
             after = self.upgrade(before, values)
             self.assert_applies(before, after)
@@ -251,6 +232,8 @@ class Upgrade(unittest.TestCase):
 
     def test_placed_ingesters_get_no_stricter_rules(self) -> None:
         release = Release(BUCKET, preset("eks", self.old), chart=self.old)
+        # No release adds this annotation to a set that 0.2.0 created.
+        del release.named("StatefulSet")["norn-ingester"]["metadata"]["annotations"]["norn/placement-rules"]
         for _ in range(2):
             release = self.upgrade(release, BUCKET, preset("eks"))
             self.assertNotRegex(str(release.pod("norn-ingester")), "minDomains|podAntiAffinity|ephemeral-storage")
@@ -270,7 +253,7 @@ class Upgrade(unittest.TestCase):
 
     def test_a_withdrawn_image_of_minio_is_named_with_its_remedy(self) -> None:
         self.assertNotIn("withdrawn", Release(preset("minio")).notes)
-        shutil.copy(self.old / "values.yaml", self.new)
+        self.reuse_defaults()
         reused = self.upgrade(Release(preset("minio", self.old), chart=self.old), preset("minio", self.old))
         self.assertRegex(reused.notes, "withdrawn quay.io/minio/minio.*Set minio.image")
 
@@ -301,9 +284,3 @@ class Upgrade(unittest.TestCase):
             self.assertIn("Set retention.size", release.notes)
         limited = self.upgrade(self.install(["ServiceAccount"], preset("minio")), preset("minio"))
         self.assertIn("retention_size", limited.file("norn.yml")["norn"]["storage"])
-
-    def test_a_pinned_image_gets_no_command_that_it_lacks(self) -> None:
-        release = Release(BUCKET, {"image": {"tag": "0.2.0"}})
-        self.assertEqual(list(release.named("Job", "Pod")), ["norn-cluster-key", "norn-test"])
-        self.assertEqual(release.args("norn-test")[:2], ["check", "ready"])
-        self.assertIn("WARNING: image.tag keeps the pods at 0.2.0", release.notes)

@@ -3,7 +3,7 @@
 import re
 import unittest
 
-from rendering import BUCKET, SPOKE, Release, Tree, preset
+from rendering import BUCKET, CHART, SPOKE, Release, Tree, preset
 
 
 def list_unused(*layers: Tree) -> list[str]:
@@ -39,6 +39,16 @@ class UnusedValues(unittest.TestCase):
         ]
         for base, section, values, reason in cases:
             self.assertEqual(list_unused(base, {section: values}), [f"{section}.{next(iter(values))} has no effect {reason}"])
+
+    def test_a_default_that_is_spelled_out_is_not_named(self) -> None:
+        self.assertEqual(list_unused(preset("single"), {"ingester": {"replicas": 3}, "querier": {"replicas": 2}}), [])
+
+    def test_values_yaml_names_the_default_replicas(self) -> None:
+        self.assertIn("[default: 3 ingesters, 1 compactor, and 2 of each other role]", (CHART / "values.yaml").read_text())
+        release = Release(BUCKET, {"separateRoles": True, "alertmanager": {"existingSecret": "own"}})
+        replicas = {name: one["spec"]["replicas"] for name, one in release.named("StatefulSet", "Deployment").items()}
+        others = {f"norn-{role}": 2 for role in ("querier", "gateway", "scraper", "ruler", "alertmanager")}
+        self.assertEqual(replicas, {"norn-ingester": 3, "norn-compactor": 1} | others)
 
     def test_one_that_has_an_effect_is_not_named(self) -> None:
         querier = {"querier": {"replicas": 3, "nodeSelector": {"a": "b"}}}

@@ -198,7 +198,8 @@ memoryRequests:
 #   extraEnv, extraVolumes, extraVolumeMounts, extraContainers (sidecars), initContainers
 #   extraArgs                       flags without dashes, as a map, with null for one that takes no value; they replace the chart's own
 # and for its pods, where without separateRoles only the ingester's count:
-#   replicas, podAnnotations, podLabels, nodeSelector, tolerations, affinity, priorityClassName
+#   replicas                        [default: 3 ingesters, 1 compactor, and 2 of each other role]
+#   podAnnotations, podLabels, nodeSelector, tolerations, affinity, priorityClassName
 #   topologySpreadConstraints       replace the chart's; one without labelSelector gets that of the pods
 #   preStopSeconds                  how long a stopping pod goes on serving, until load balancers have dropped it [default: 5]
 #   terminationGracePeriodSeconds   [default: preStopSeconds and 295 for ingesters, 55 for others]
@@ -212,7 +213,7 @@ memoryRequests:
 # A path in web.external-url or web.route-prefix of the querier, or of standalone, moves its routes, probes and data source.
 ingester:
   # -- At least 3, and in three zones a multiple of 3. Replicas move before a pod goes; the preflight refuses a number that they do not fit on
-  replicas: 3
+  replicas: null
   # -- The least number of shards. They split by themselves, and never merge
   shards: 3
   # -- Pushes wait up to 220 ms for one another, which saves processor time with many shards: docs/pushing.md
@@ -233,12 +234,10 @@ ingester:
     requests: {cpu: 500m}
     limits: {memory: 4Gi}
 querier:
-  replicas: 2
   resources:
     requests: {cpu: 100m}
     limits: {memory: 2Gi}
 gateway:
-  replicas: 2
   # -- Disk for cached parts of blocks
   cacheSize: 10Gi
   # -- With separateRoles or ephemeralClaims [default: the cluster's default class]
@@ -247,12 +246,10 @@ gateway:
     requests: {cpu: 50m}
     limits: {memory: 1Gi}
 scraper:
-  replicas: 2
   resources:
     requests: {cpu: 150m}
     limits: {memory: 2Gi}
 compactor:
-  replicas: 1
   # -- Disk for the output of a merge. On the node's disk it is a request, not a limit
   scratchSize: 4Gi
   # -- With ephemeralClaims [default: the cluster's default class]
@@ -261,7 +258,6 @@ compactor:
     requests: {cpu: 50m}
     limits: {memory: 2Gi}
 ruler:
-  replicas: 2
   resources:
     requests: {cpu: 50m}
     limits: {memory: 512Mi}
@@ -283,7 +279,6 @@ alertmanager:
   existingSecret: ""
   # -- The key of alertmanager.yml in that Secret; prometheus-operator's have alertmanager.yaml
   existingSecretKey: alertmanager.yml
-  replicas: 2
   resources:
     requests: {cpu: 20m}
     limits: {memory: 512Mi}

@@ -76,11 +76,11 @@ norn:
 {{/* Changes with the settings that take a new process. prometheus.yml and the list of other clusters are reloaded. */}}
 {{- define "norn.checksum" -}}
 {{- $norn := (include "norn.config" . | fromYaml).norn -}}
-{{- if not (include "norn.isOldImage" .) }}{{ $_ := set $norn "global" (omit ($norn.global | default dict) "clusters") }}{{ end -}}
+{{- $_ := set $norn "global" (omit ($norn.global | default dict) "clusters") -}}
 {{ print (toJson $norn) (include "norn.objstore" .) | sha256sum }}
 {{- end }}
 
-{{/* 15d if prometheusConfig has a shorter retention. The chart of 0.2.0 overrode that with 15d, so obeying it now would delete samples. */}}
+{{/* 15d if prometheusConfig has a shorter retention. Installations with such values keep 15d, so obeying them would delete samples. */}}
 {{- define "norn.retentionFloor" -}}
 {{- $units := dict "y" 31536000 "w" 604800 "d" 86400 "h" 3600 "m" 60 "s" 1 "ms" 0 -}}
 {{- $seconds := 0 -}}
@@ -295,7 +295,6 @@ prefix: {{ . | quote }}
 {{- with .Values.externalLabels }}{{ $_ := set $global "external_labels" . }}{{ end -}}
 {{- $global = mergeOverwrite $global (default dict $user.global) -}}
 {{- $rules := list -}}
-{{- /* By name: for images before 0.4.0, a pattern also matches the directories that the kubelet keeps in a ConfigMap's volume. */}}
 {{- range $name, $_ := .Values.ruleFiles }}{{ $rules = append $rules (print "/etc/norn/rules/" $name) }}{{ end -}}
 {{- if include "norn.receives" . }}{{ $rules = append $rules "/etc/norn/config/spokes.yml" }}{{ end -}}
 {{- $own := dict "global" $global "scrape_configs" (concat $jobs (default list $user.scrape_configs)) -}}

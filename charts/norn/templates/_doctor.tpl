@@ -1,7 +1,7 @@
 {{/* The arguments, variables and mounts of `norn doctor`, as YAML lists. */}}
 
 {{- define "norn.hasDoctor" -}}
-{{ if and (dig "enabled" true (.Values.doctor | default dict)) (not (include "norn.isOldImage" .)) }}true{{ end }}
+{{ if dig "enabled" true (.Values.doctor | default dict) }}true{{ end }}
 {{- end }}
 
 {{/* What all its runs share. Takes root, skip, and needsReplicas if that check may fail the run. */}}
@@ -27,14 +27,16 @@
 {{- $warnOnly = append $warnOnly $check }}
 {{- end }}
 {{- end }}
-{{- /* Images before 0.5.0 lack this check. */}}
-{{- if not (or .needsReplicas (regexMatch `^v?0\.[34]\.` $values.image.tag)) }}{{ $warnOnly = append $warnOnly "replicas" }}{{ end }}
+{{- if not .needsReplicas }}{{ $warnOnly = append $warnOnly "replicas" }}{{ end }}
 {{- with uniq $warnOnly }}
 - --warn-only={{ join "," . }}
 {{- end }}
 {{- end }}
 
-{{/* Before anything is installed or changed: what needs neither the release's account nor a new Secret. */}}
+{{/*
+Before anything is installed or changed: what needs neither the release's account nor a new Secret.
+It runs in the coming image, so that release itself refuses a cluster that is too old for it.
+*/}}
 {{- define "norn.preflightArgs" }}
 {{- $values := .Values }}
 {{- include "norn.doctorArgs" (dict "root" . "skip" (list "credentials" "bucket" "clusters")) }}
@@ -69,12 +71,12 @@
 {{ if and (include "norn.isCluster" .) (not $doctor.allowDegraded) (not (has "replicas" ($doctor.warnOnly | default list))) }}true{{ end }}
 {{- end }}
 
-{{/* The release that is about to be applied. It is in variables, which older images ignore; they would refuse a new flag. */}}
+{{/* The release that is about to be applied. It is in variables, since image.tag may name the last release, which would refuse a new flag. */}}
 {{- define "norn.preflightEnv" }}
 - {name: NORN_PLANNED_PODS, value: {{ include "norn.podSizes" . | quote }}}
 {{- if include "norn.guardsRestart" . }}
 {{- $set := dict "root" . "component" "ingester" }}
-{{- $planned := dict "namespace" .Release.Namespace "name" (include "norn.setName" $set) "templateHash" (include "norn.templateHash" $set) "replicas" (.Values.ingester.replicas | default 1 | int) }}
+{{- $planned := dict "namespace" .Release.Namespace "name" (include "norn.setName" $set) "templateHash" (include "norn.templateHash" $set) "replicas" (include "norn.replicas" $set | int) }}
 - {name: NORN_PLANNED_INGESTERS, value: {{ toJson $planned | quote }}}
 {{- end }}
 {{- end }}

@@ -1,7 +1,8 @@
 {{/*
 What runs in each mode. A role is a container, a component a workload.
 
-`helm upgrade --reuse-values` gives templates the defaults of the installed chart, so every value that 0.2.0 lacked may be absent.
+`helm upgrade --reuse-values` gives templates the defaults of the installed chart, and passes them on from release to release.
+So every value that charts/released/reused-defaults.yaml lacks may be absent.
 */}}
 
 {{- define "norn.mode" -}}
@@ -49,11 +50,6 @@ What runs in each mode. A role is a container, a component a workload.
 {{ eq (include "norn.storeType" .) "AZURE" | ternary (dict "azure.workload.identity/use" "true") dict | toJson }}
 {{- end }}
 
-{{/* Not empty if image.tag names a release without `norn doctor`, which also reads its list of clusters only at the start. */}}
-{{- define "norn.isOldImage" -}}
-{{ if regexMatch `^v?0\.[12]\.` .Values.image.tag }}true{{ end }}
-{{- end }}
-
 {{/* The component whose placement and identity the Jobs share. */}}
 {{- define "norn.mainComponent" -}}
 {{ get (dict "cluster" "ingester" "hub" "querier" "single" "standalone" "spoke" "standalone" "readonly" "standalone") (include "norn.mode" .) }}
@@ -72,6 +68,17 @@ What runs in each mode. A role is a container, a component a workload.
 {{/* The roles that have workloads of their own, as JSON. */}}
 {{- define "norn.components" -}}
 {{ .Values.separateRoles | ternary (include "norn.roles" .) (list (include "norn.mainComponent" .) | toJson) }}
+{{- end }}
+
+{{/* The pods of each role, as YAML. A template cannot read values.yaml, so these defaults are here, where a number that is set can be told from them. */}}
+{{- define "norn.defaultReplicas" -}}
+{ingester: 3, querier: 2, gateway: 2, scraper: 2, compactor: 1, ruler: 2, alertmanager: 2, standalone: 1}
+{{- end }}
+
+{{/* The number of pods of a role with pods of its own. Takes root and component. */}}
+{{- define "norn.replicas" -}}
+{{- $given := (index .root.Values .component).replicas -}}
+{{ kindIs "invalid" $given | ternary (get (include "norn.defaultReplicas" .root | fromYaml) .component) $given | int }}
 {{- end }}
 
 {{/* The components that are StatefulSets, as JSON. */}}
@@ -96,29 +103,14 @@ app.kubernetes.io/component: {{ .root.Values.separateRoles | ternary .role (incl
 {{- $values := .Values -}}
 {{- $store := $values.objectStore -}}
 {{- $mode := include "norn.mode" . -}}
-{{- $unused := dict -}}
 {{- if eq $mode "cluster" -}}
   {{- if not (include "norn.hasBucket" .) }}{{ fail "objectStore.bucket is missing: name the bucket for the blocks, or try values-single.yaml or values-minio.yaml" }}{{ end -}}
-  {{- if lt (int $values.ingester.replicas) 3 }}{{ fail (printf "ingester.replicas is %v: a cluster needs 3, so that it survives the loss of one; values-single.yaml has one pod" $values.ingester.replicas) }}{{ end -}}
-{{- else -}}
-  {{- $unused = dict "separateRoles" $values.separateRoles "adminApi.enabled" $values.adminApi.enabled "clusterTls.enabled" $values.clusterTls.enabled "web.roleSecrets" $values.web.roleSecrets -}}
+  {{- $ingesters := include "norn.replicas" (dict "root" . "component" "ingester") -}}
+  {{- if lt (int $ingesters) 3 }}{{ fail (printf "ingester.replicas is %s: a cluster needs 3, so that it survives the loss of one; values-single.yaml has one pod" $ingesters) }}{{ end -}}
 {{- end -}}
-{{- if has $mode (list "hub" "spoke") -}}
-  {{- $_ := merge $unused (dict "objectStore" (include "norn.hasBucket" .) "ruleFiles" $values.ruleFiles "alertmanager" (include "norn.alertmanagerSecret" .) "seriesLimits" (or $values.seriesLimits.label $values.seriesLimits.total)) -}}
-{{- end -}}
-{{- if eq $mode "readonly" -}}
-  {{- if not (include "norn.hasBucket" .) }}{{ fail "objectStore.bucket is missing: name the bucket, and the prefix, of the cluster whose history is read" }}{{ end -}}
-  {{- /* What it recorded or sent would have the labels of the bucket's cluster. */ -}}
-  {{- $_ := merge $unused (dict "ruleFiles" $values.ruleFiles "alertmanager" (include "norn.alertmanagerSecret" .) "externalLabels" $values.externalLabels "minio.enabled" $values.minio.enabled "recovery.takeOverBucket" $values.recovery.takeOverBucket) -}}
-  {{- range list "rule_files" "scrape_config_files" "remote_write" }}{{ $_ := set $unused (print "prometheusConfig." .) (get $values.prometheusConfig .) }}{{ end -}}
-{{- end -}}
-{{- if has $mode (list "hub" "spoke" "readonly") }}{{ $_ := set $unused "rulerApi.enabled" ($values.rulerApi).enabled }}{{ end -}}
-{{- if not (include "norn.discovers" .) }}{{ $_ := set $unused "prometheusConfig.scrape_configs" $values.prometheusConfig.scrape_configs }}{{ end -}}
-{{- if eq $mode "spoke" -}}
-  {{- $_ := set $unused "otherClusters" (include "norn.global" .) -}}
-  {{- if not $values.prometheusConfig.remote_write }}{{ fail "prometheusConfig.remote_write is missing: a spoke stores nothing, so give it the url of the central Norn" }}{{ end -}}
-{{- end -}}
-{{- range $key, $value := $unused }}{{ if $value }}{{ fail (printf "%s has no effect in mode %s: remove it" $key $mode) }}{{ end }}{{ end -}}
+{{- if and (eq $mode "readonly") (not (include "norn.hasBucket" .)) }}{{ fail "objectStore.bucket is missing: name the bucket, and the prefix, of the cluster whose history is read" }}{{ end -}}
+{{- if and (eq $mode "spoke") (not $values.prometheusConfig.remote_write) }}{{ fail "prometheusConfig.remote_write is missing: a spoke stores nothing, so give it the url of the central Norn" }}{{ end -}}
+{{- range $key, $reason := include "norn.unusedValues" (dict "root" . "severity" "error") | fromJson }}{{ fail (printf "%s has no effect %s: remove it" $key $reason) }}{{ end -}}
 {{- $type := include "norn.storeType" . -}}
 {{- range $key, $value := dict "objectStore.region" $store.region "objectStore.insecure" $store.insecure "objectStore.existingSecret" (and $store.bucket $store.existingSecret) "minio.enabled" $values.minio.enabled -}}
   {{- if and $value (ne $type "S3") }}{{ fail (printf "%s is only for objectStore.type S3, not %s: remove it" $key $type) }}{{ end -}}

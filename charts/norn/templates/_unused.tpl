@@ -1,50 +1,118 @@
+{{/* Values that have no effect. An error fails the release, and a warning is printed in the notes. */}}
+
 {{/*
-What the notes say about values that have no effect. Failing instead would stop the upgrade of a release that has them.
-Values that the chart's own files set for all modes, such as storage classes and limits, are not named.
+The table, as YAML. If `when` holds, each of a row's keys has no effect for its reason.
+Give a new row the severity warning, since an error would stop the upgrade of a release that has such a value.
+Values that the chart's own files set for all modes, such as storage classes and limits, are not listed.
 */}}
-{{- define "norn.unusedWarnings" }}
+{{- define "norn.unusedTable" }}
 {{- $values := .Values }}
 {{- $mode := include "norn.mode" . }}
-{{- $inMode := printf "in mode %s" $mode }}
+{{- $inMode := print "in mode " $mode }}
+{{- $storesNothing := has $mode (list "hub" "spoke") }}
+- severity: error
+  when: {{ ne $mode "cluster" }}
+  reason: {{ $inMode }}
+  keys: [separateRoles, adminApi.enabled, clusterTls.enabled, web.roleSecrets]
+- severity: error
+  when: {{ $storesNothing }}
+  reason: {{ $inMode }}
+  keys: [objectStore, seriesLimits]
+- severity: error
+  when: {{ or $storesNothing (eq $mode "readonly") }}
+  reason: {{ $inMode }}
+  keys: [ruleFiles, rulerApi.enabled, alertmanager]
+{{- /* What it recorded or sent would have the labels of the bucket's cluster. */}}
+- severity: error
+  when: {{ eq $mode "readonly" }}
+  reason: {{ $inMode }}
+  keys: [externalLabels, minio.enabled, recovery.takeOverBucket, prometheusConfig.rule_files, prometheusConfig.scrape_config_files, prometheusConfig.remote_write]
+- severity: error
+  when: {{ not (include "norn.discovers" .) }}
+  reason: {{ $inMode }}
+  keys: [prometheusConfig.scrape_configs]
+- severity: error
+  when: {{ eq $mode "spoke" }}
+  reason: {{ $inMode }}
+  keys: [otherClusters]
+- severity: warning
+  when: {{ $storesNothing }}
+  reason: {{ $inMode }}
+  section: retention
+  keys: {{ keys $values.retention | toJson }}
+- severity: warning
+  when: {{ and (eq $mode "cluster") (ne (toString $values.ingester.zoneSpread) "DoNotSchedule") }}
+  reason: without ingester.zoneSpread DoNotSchedule
+  keys: [ingester.minZones, ingester.onePerNode]
+- severity: warning
+  when: {{ not $values.seriesLimits.label }}
+  reason: without seriesLimits.label
+  keys: [seriesLimits.series, seriesLimits.overrides]
+- severity: warning
+  when: {{ not $values.serviceAccount.create }}
+  reason: without serviceAccount.create
+  keys: [serviceAccount.annotations]
+- severity: warning
+  when: {{ not $values.separateRoles }}
+  reason: without separateRoles
+  keys: [serviceAccount.scraperAnnotations]
+- severity: warning
+  when: {{ not $values.alertmanager.config }}
+  reason: without alertmanager.config
+  keys: [alertmanager.templates]
 {{- $roles := include "norn.roles" . | fromJsonArray }}
 {{- $components := include "norn.components" . | fromJsonArray }}
-{{- /* The reason for each key. */}}
-{{- $unused := dict }}
-{{- /* Those of values.yaml, which a template cannot read. */}}
-{{- $replicas := dict "ingester" 3 "querier" 2 "gateway" 2 "scraper" 2 "compactor" 1 "ruler" 2 "alertmanager" 2 "standalone" 1 }}
-{{- range $role, $default := $replicas }}
-{{- $own := index $values $role | default dict }}
-{{- if not (has $role $components) }}
-  {{- $keys := list }}
-  {{- /* The admin querier has a pod of its own. */}}
-  {{- if not (and (eq $role "querier") $values.adminApi.enabled) }}
-    {{- $keys = list "podAnnotations" "podLabels" "nodeSelector" "tolerations" "priorityClassName" "topologySpreadConstraints" "preStopSeconds" "terminationGracePeriodSeconds" }}
-    {{- /* values-eks.yaml has the ingester's. */}}
-    {{- if ne $role "ingester" }}{{ $keys = append $keys "affinity" }}{{ end }}
-  {{- end }}
-  {{- $reason := "without separateRoles, since all roles run in the ingester's pods" }}
-  {{- if not (has $role $roles) }}
-    {{- $reason = and (eq $role "alertmanager") (eq $mode "cluster") | ternary "without alertmanager.config or alertmanager.existingSecret" $inMode }}
-    {{- $keys = concat $keys (list "extraArgs" "extraEnv" "extraVolumes" "extraVolumeMounts" "extraContainers" "initContainers") }}
-  {{- end }}
-  {{- if ne (int ($own.replicas | default $default)) $default }}{{ $keys = append $keys "replicas" }}{{ end }}
-  {{- range $keys }}{{ if get $own . }}{{ $_ := set $unused (printf "%s.%s" $role .) $reason }}{{ end }}{{ end }}
+{{- range $role, $_ := include "norn.defaultReplicas" . | fromYaml }}
+{{- $hasNoPods := not (has $role $components) }}
+{{- $reason := "without separateRoles, since all roles run in the ingester's pods" }}
+{{- if not (has $role $roles) }}
+{{- $reason = and (eq $role "alertmanager") (eq $mode "cluster") | ternary "without alertmanager.config or alertmanager.existingSecret" $inMode }}
+{{- end }}
+- severity: warning
+  when: {{ not (has $role $roles) }}
+  reason: {{ $reason }}
+  section: {{ $role }}
+  keys: [extraArgs, extraEnv, extraVolumes, extraVolumeMounts, extraContainers, initContainers]
+- severity: warning
+  when: {{ $hasNoPods }}
+  reason: {{ $reason }}
+  section: {{ $role }}
+  keys: [replicas]
+{{- /* The admin querier has a pod of its own, and values-eks.yaml has the ingester's affinity. */}}
+- severity: warning
+  when: {{ and $hasNoPods (not (and (eq $role "querier") $values.adminApi.enabled)) }}
+  reason: {{ $reason }}
+  section: {{ $role }}
+  keys: [podAnnotations, podLabels, nodeSelector, tolerations, priorityClassName, topologySpreadConstraints, preStopSeconds, terminationGracePeriodSeconds{{ if ne $role "ingester" }}, affinity{{ end }}]
 {{- end }}
 {{- end }}
-{{- if and (eq $mode "cluster") (ne (toString $values.ingester.zoneSpread) "DoNotSchedule") }}
-  {{- range list "minZones" "onePerNode" }}{{ if get $values.ingester . }}{{ $_ := set $unused (print "ingester." .) "without ingester.zoneSpread DoNotSchedule" }}{{ end }}{{ end }}
-{{- end }}
-{{- if has $mode (list "hub" "spoke") }}
-  {{- range $key, $value := $values.retention }}{{ if $value }}{{ $_ := set $unused (print "retention." $key) $inMode }}{{ end }}{{ end }}
-{{- end }}
-{{- if not $values.seriesLimits.label }}
-  {{- range list "series" "overrides" }}{{ if get $values.seriesLimits . }}{{ $_ := set $unused (print "seriesLimits." .) "without seriesLimits.label" }}{{ end }}{{ end }}
-{{- end }}
-{{- if and $values.serviceAccount.annotations (not $values.serviceAccount.create) }}{{ $_ := set $unused "serviceAccount.annotations" "without serviceAccount.create" }}{{ end }}
-{{- if and $values.serviceAccount.scraperAnnotations (not $values.separateRoles) }}{{ $_ := set $unused "serviceAccount.scraperAnnotations" "without separateRoles" }}{{ end }}
-{{- if and $values.alertmanager.templates (not $values.alertmanager.config) }}{{ $_ := set $unused "alertmanager.templates" "without alertmanager.config" }}{{ end }}
-{{- range $key, $reason := $unused }}
 
-WARNING: {{ $key }} has no effect {{ $reason }}.
+{{/* Not empty if the values set a key. Takes root and key, a path with dots. Some sections always have defaults, so only their switches count. */}}
+{{- define "norn.isSet" -}}
+{{- $values := .root.Values -}}
+{{- $path := splitList "." .key -}}
+{{- if eq .key "objectStore" }}{{ include "norn.hasBucket" .root }}
+{{- else if eq .key "alertmanager" }}{{ include "norn.alertmanagerSecret" .root }}
+{{- else if eq .key "otherClusters" }}{{ include "norn.global" .root }}
+{{- else if eq .key "seriesLimits" }}{{ if or $values.seriesLimits.label $values.seriesLimits.total }}true{{ end }}
+{{- else -}}
+{{- $value := $values -}}
+{{- range $path }}{{ $value = index ($value | default dict) . }}{{ end -}}
+{{- $isDefault := and (eq (last $path) "replicas") (eq (int $value) (get (include "norn.defaultReplicas" .root | fromYaml) (first $path) | int)) -}}
+{{- if and $value (not $isDefault) }}true{{ end -}}
+{{- end -}}
 {{- end }}
+
+{{/* The reason for each key that is set without effect, as JSON. Takes root and severity. */}}
+{{- define "norn.unusedValues" -}}
+{{- $reasons := dict -}}
+{{- range $row := include "norn.unusedTable" .root | fromYamlArray -}}
+{{- if and $row.when (eq $row.severity $.severity) -}}
+{{- range $row.keys -}}
+{{- $key := list $row.section . | compact | join "." -}}
+{{- if include "norn.isSet" (dict "root" $.root "key" $key) }}{{ $_ := set $reasons $key $row.reason }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{ toJson $reasons }}
 {{- end }}

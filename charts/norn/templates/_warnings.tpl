@@ -5,10 +5,6 @@
 
 WARNING: image.repository is not set: only nodes that already have the image "norn" can start the pods.
 {{- end }}
-{{- if include "norn.isOldImage" . }}
-
-WARNING: image.tag keeps the pods at {{ $values.image.tag }}, which has no norn doctor, and helm test writes no sample. Remove it to run {{ .Chart.AppVersion }}.
-{{- end }}
 {{- if and $values.minio.enabled (regexMatch "^((quay|docker)\\.io/)?minio/minio[:@]" $values.minio.image) }}
 
 WARNING: MinIO has withdrawn {{ $values.minio.image }}: only nodes that already have it can start the store. Set minio.image to this chart's default, or to a copy of your own.
@@ -39,7 +35,10 @@ Azure and Google Cloud. One that was created public may stay so: delete its Serv
 
 WARNING: doctor.allowDegraded lets upgrades restart an ingester while another is down, or remove ingesters whose replicas do not fit. Both are outages. Set it to false in the next upgrade.
 {{- end }}
-{{- include "norn.unusedWarnings" . }}
+{{- range $key, $reason := include "norn.unusedValues" (dict "root" . "severity" "warning") | fromJson }}
+
+WARNING: {{ $key }} has no effect {{ $reason }}.
+{{- end }}
 {{- include "norn.memoryWarnings" . }}
 {{- range concat (include "norn.sets" . | fromJsonArray) ($values.minio.enabled | ternary (list "minio") list) }}
 {{- $set := dict "root" $ "component" . }}

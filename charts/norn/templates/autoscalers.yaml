@@ -5,7 +5,7 @@
 {{- if not (has $role (include "norn.components" $ | fromJsonArray)) }}
 {{- fail (printf "%s.autoscaling needs pods of that role alone: set separateRoles in mode cluster" $role) }}
 {{- end }}
-{{- $min := $scaling.minReplicas | default $values.replicas | int }}
+{{- $min := $scaling.minReplicas | default (include "norn.replicas" (dict "root" $ "component" $role)) | int }}
 {{- $max := $scaling.maxReplicas | default (mul 3 $min) | int }}
 {{- if lt $max $min }}{{ fail (printf "%s.autoscaling.maxReplicas is below the minimum of %d" $role $min) }}{{ end }}
 {{- $isSet := has $role (include "norn.sets" $ | fromJsonArray) }}

@@ -72,7 +72,7 @@ rules:
     resources: [pods]
     verbs: [delete]
     resourceNames:
-      {{- range until (.Values.ingester.replicas | default 1 | int) }}
+      {{- range until (include "norn.replicas" (dict "root" . "component" "ingester") | int) }}
       - {{ $set }}-{{ . }}
       {{- end }}
 ---

@@ -2,8 +2,7 @@
 {{- $components := include "norn.components" . | fromJsonArray }}
 {{- if .Values.adminApi.enabled }}{{ $components = append $components "admin" }}{{ end }}
 {{- range $component := $components }}
-{{- $values := index $.Values $component }}
-{{- if eq $component "admin" }}{{ $values = dict "replicas" 1 }}{{ end }}
+{{- $values := index $.Values $component | default dict }}
 {{- $isSet := has $component (include "norn.sets" $ | fromJsonArray) }}
 {{- $set := dict "root" $ "component" $component "name" $component }}
 {{- $roles := include "norn.rolesOfPod" $set | fromJsonArray }}
@@ -21,7 +20,7 @@ metadata:
   {{- end }}
 spec:
   {{- if not ($values.autoscaling).enabled }}
-  replicas: {{ $values.replicas | default 1 }}
+  replicas: {{ if eq $component "admin" }}1{{ else }}{{ include "norn.replicas" $set }}{{ end }}
   {{- end }}
   minReadySeconds: {{ eq $component "ingester" | ternary 10 0 }}
   selector:
