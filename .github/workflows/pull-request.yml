@@ -1,4 +1,4 @@
-# Runs every check that needs only this repository, and Prometheus's test scripts. CONTRIBUTING.md lists those that it leaves out.
+# Runs every check that needs only this repository, and Prometheus's test scripts. tests/README.md lists those that it leaves out.
 name: pull request
 on:
   pull_request:
