@@ -51,6 +51,8 @@ mod shard;
 pub mod shipping;
 mod store_service;
 pub mod survivor;
+#[cfg(test)]
+mod tests;
 
 pub use bucket::{bootstrap, content as bucket_content};
 pub use config::{IngesterConfig, LogConfig};

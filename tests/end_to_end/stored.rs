@@ -115,6 +115,7 @@ async fn ask(api: &ApiClient, query: &str) -> Result<Value, String> {
 async fn what_every_release_stored_opens_whole() {
     let mut releases: Vec<PathBuf> =
         fs::read_dir(stored()).expect("it is there").map(|entry| entry.expect("an entry").path()).collect();
+    releases.retain(|path| path.is_dir());
     releases.sort();
     assert!(!releases.is_empty(), "at least one release stored something");
     for release in releases {
