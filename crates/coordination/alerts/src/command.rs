@@ -222,18 +222,9 @@ impl AlertCommand {
         }
     }
 
-    /// Returns whether it says of a rule when its gap began, which releases before 0.7.0 cannot read.
-    pub fn has_gap_starts(&self) -> bool {
+    /// Returns whether it says of a rule when its gap began.
+    fn has_gap_starts(&self) -> bool {
         matches!(self, Self::Change { rules, .. } if rules.iter().any(|rule| rule.before_gap_ms.is_some()))
-    }
-
-    /// Returns the command as releases before 0.7.0 can read it.
-    pub fn without_gap_starts(&self) -> Self {
-        let mut command = self.clone();
-        if let Self::Change { rules, .. } = &mut command {
-            rules.iter_mut().for_each(|rule| rule.before_gap_ms = None);
-        }
-        command
     }
 
     /// Returns the encoding.
@@ -338,7 +329,6 @@ mod tests {
             AlertCommand::Change { right: right.clone(), rules: vec![after_gap, rule.clone_head()] };
         let expected = b"\x01\x05\x01g\xac\x02\x02\x07\0\0\0\0\0\0\0\x04\0\x01\x02\x01u\0\0\x07\0\0\0\0\0\0\0\x04\0\0\x01u\0\0";
         assert_eq!(with_gap.encode(), expected);
-        assert_eq!(with_gap.without_gap_starts().encode()[1], CHANGE);
         let change = AlertCommand::Change { right, rules: vec![rule] };
         let expected = b"\x01\x02\x01g\xac\x02\x01\x07\0\0\0\0\0\0\0\x04\0\x01u\x01\x04\x01a\x01y\x01\x04\x01a\x01x\x0b\0\x02\0\0\0\0\0\0\0\0\0";
         assert_eq!(change.encode(), expected);

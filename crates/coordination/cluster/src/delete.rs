@@ -1,7 +1,7 @@
 //! Requests to delete samples: what they select, and their life until no block holds such a sample.
 //!
 //! Life cycle:
-//! 1. from level 4 on the catalogue opens the request, and each shard's leader copies the matching samples of its head. Then
+//! 1. the catalogue opens the request, and each shard's leader copies the matching samples of its head. Then
 //!    each shard's log records the order as an entry; the head masks its samples. Blocks cut before that index hold the samples
 //!    as they were before the delete;
 //! 2. the catalogue records the order with the indices of all shards ([`crate::ControlCommand::RequestDelete`]) and adds a note

@@ -5,7 +5,7 @@
 use model::{ShardId, TimestampMs};
 
 use crate::split::SHARDS_MAX;
-use crate::{ClusterLevel, ControlCommand, ControlState, MemberRole, planner};
+use crate::{ControlCommand, ControlState, MemberRole, planner};
 
 /// A shard is split for the sake of new ingesters only above this part of the usual size: shards never merge.
 const SPREAD_PART: u64 = 16;
@@ -34,10 +34,7 @@ impl GrowthRule {
         let may_spread = ingesters > replicas && self.series_max >= SPREAD_PART && is_above(SPREAD_PART);
         let wanted = self.shards_min.max(if may_spread { ingesters } else { 0 });
         let widest = || map.shards.keys().rev().max_by_key(|shard| map.slots_of(**shard));
-        is_above(1)
-            || (state.level >= ClusterLevel::FAST_GROWTH
-                && map.shards.len() < wanted
-                && widest() == Some(&shard))
+        is_above(1) || (map.shards.len() < wanted && widest() == Some(&shard))
     }
 
     /// Returns the split that is due, given the series of each slot in the head of `holder`.
@@ -70,9 +67,5 @@ impl GrowthRule {
 
 /// Returns the shards for which `holder` decides.
 pub fn held_by(state: &ControlState, holder: ShardId, now_ms: TimestampMs) -> impl Iterator<Item = ShardId> {
-    // A leader of an earlier release could hand slots over before it has them.
-    let may_decide = move |shard| shard == holder || state.level >= ClusterLevel::FAST_GROWTH;
-    state
-        .shard_ids()
-        .filter(move |shard| may_decide(*shard) && state.shard_map.owner_at(*shard, now_ms) == holder)
+    state.shard_ids().filter(move |shard| state.shard_map.owner_at(*shard, now_ms) == holder)
 }

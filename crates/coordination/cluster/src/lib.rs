@@ -65,7 +65,7 @@ pub use history::HistoryChange;
 pub use import::{ImportState, ImportUnit};
 pub use job::{BadBlock, CompactionJob, DownsamplingOrder, JobId, JobOrder};
 pub use lease::{Lease, Leases};
-pub use level::{ClusterLevel, MemberRelease, RELEASE};
+pub use level::{ClusterLevel, MemberRelease, OldCluster, RELEASE};
 pub use limits::{SeriesLimits, ShardLimits};
 pub use member::{ClusterMember, MemberRole};
 pub use placement::{GroupName, GroupPlacement};

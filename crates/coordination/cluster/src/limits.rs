@@ -15,12 +15,12 @@ use model::{NodeId, ShardId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{FormatError, decode_json};
-use crate::{ClusterLevel, ControlResponse, ControlState, ShardMap, StateError};
+use crate::{ControlResponse, ControlState, ShardMap, StateError};
 
 /// Maximum number of values with their own limit.
 pub const OVERRIDES_MAX: usize = 10_000;
 
-/// How many series a head can hold from [`ClusterLevel::FAST_GROWTH`] on. The memory for heads is the usual limit: a shard must
+/// How many series a head can hold. The memory for heads is the usual limit: a shard must
 /// take all series until its splits begin.
 pub const SHARD_CAPACITY: u64 = 16_000_000;
 
@@ -119,22 +119,15 @@ impl ControlState {
         let hosts = self.shard_map.shards.get(&shard);
         let is_full = |node: NodeId| self.members.get(&node).is_some_and(|member| member.heads_full);
         let is_full = hosts.is_some_and(|placement| placement.hosts().any(is_full));
-        let capacity = (self.level >= ClusterLevel::FAST_GROWTH).then_some(SHARD_CAPACITY);
-        let exempts_late = self.level >= ClusterLevel::LATE_SERIES;
+        let unlimited =
+            ShardLimits { capacity: Some(SHARD_CAPACITY), exempts_late: true, ..ShardLimits::default() };
         if !is_full && self.series_limits.is_default() {
-            return ShardLimits { capacity, exempts_late, ..ShardLimits::default() };
+            return unlimited;
         }
         let published_ms = self.catalogue.published_until_ms(shard);
         let slots = self.shard_map.slots_held(shard, published_ms);
-        let exempts_ended = self.level >= ClusterLevel::ENDED_SERIES && !self.series_limits.is_default();
-        ShardLimits {
-            limits: Arc::clone(&self.series_limits),
-            slots,
-            is_full,
-            capacity,
-            exempts_ended,
-            exempts_late,
-        }
+        let exempts_ended = !self.series_limits.is_default();
+        ShardLimits { limits: Arc::clone(&self.series_limits), slots, is_full, exempts_ended, ..unlimited }
     }
 }
 

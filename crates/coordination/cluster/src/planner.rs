@@ -149,7 +149,8 @@ pub fn place_child(
     Ok(replicas)
 }
 
-/// Plans the replicas of a shard that is split off by load alone. Only a control leader from before 0.6.0 keeps this choice.
+/// Plans the replicas of a shard that is split off by load alone. The control leader replaces this choice by one that fits,
+/// unless it has not applied the parent yet.
 pub(crate) fn suggest_child(state: &ControlState, parent: ShardId) -> Vec<NodeId> {
     let rooms = state.members.keys().map(|node| (*node, IngesterRoom::UNLIMITED)).collect();
     place_child(state, &rooms, parent).expect("all members have unlimited room")

@@ -8,7 +8,7 @@ use std::fmt;
 use model::NodeId;
 
 use crate::settings::REPLICAS;
-use crate::{ClusterLevel, ControlState, GroupName, MemberRole};
+use crate::{ControlState, GroupName, MemberRole};
 
 /// The member name of `norn standalone`, which is one process on purpose.
 pub const STANDALONE: &str = "standalone";
@@ -52,8 +52,6 @@ pub enum MissingRedundancy {
     Lost(LostRedundancy),
     /// The cluster has only this many ingesters.
     FewIngesters(usize),
-    /// The settings allow only this many replicas, and cannot change at the cluster's level.
-    FixedReplicas(u32),
     /// The settings allow only this many replicas.
     FewReplicas(u32),
     /// This many groups still wait for replicas.
@@ -68,11 +66,6 @@ impl fmt::Display for MissingRedundancy {
             Self::FewIngesters(count) => {
                 write!(f, "it has {count} of the {REPLICAS} that this takes: add ingesters")
             }
-            Self::FixedReplicas(count) => write!(
-                f,
-                "shards have {count} of {REPLICAS} replicas until cluster level {}: finish the upgrade, see norn admin level",
-                ClusterLevel::CHANGEABLE_REPLICAS
-            ),
             Self::FewReplicas(count) => write!(
                 f,
                 "shards have {count} of {REPLICAS} replicas: raise or remove norn.cluster.replicas on all ingesters"
@@ -219,8 +212,6 @@ impl ControlState {
             MissingRedundancy::FewIngesters(staying)
         } else if replicas >= REPLICAS {
             MissingRedundancy::Growing(small_groups)
-        } else if self.level < ClusterLevel::CHANGEABLE_REPLICAS {
-            MissingRedundancy::FixedReplicas(replicas)
         } else {
             MissingRedundancy::FewReplicas(replicas)
         })

@@ -81,8 +81,8 @@ impl Footprint {
 }
 
 impl IngesterRoom {
-    /// Stands in for an ingester whose release reports nothing, so that a cluster can heal during an upgrade.
-    pub const UNLIMITED: Self = Self {
+    /// Room for everything, for a plan that goes by load alone.
+    pub(crate) const UNLIMITED: Self = Self {
         capacity: Footprint { memory_bytes: u64::MAX, disk_bytes: u64::MAX },
         replicas: BTreeMap::new(),
     };

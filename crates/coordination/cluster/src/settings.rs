@@ -159,9 +159,8 @@ impl ControlState {
     /// Returns whether an ingester's [`crate::ControlCommand::WantSettings`] would change anything.
     pub fn awaits_settings_of(&self, node: NodeId, wanted: &WantedSettings) -> bool {
         // A change may also become due because an ingester was removed, or the level was raised.
-        self.level >= ClusterLevel::CHANGEABLE_SETTINGS
-            && (self.wanted_settings.get(&node) != self.is_change(wanted).then_some(wanted)
-                || self.agreed_settings().is_some())
+        self.wanted_settings.get(&node) != self.is_change(wanted).then_some(wanted)
+            || self.agreed_settings().is_some()
     }
 
     pub(crate) fn want_settings(
@@ -199,7 +198,7 @@ impl ControlState {
         let ingesters = self.members.values().filter(|member| member.role == MemberRole::Ingester).count();
         let requests = || self.wanted_settings.values();
         if self.level < ClusterLevel::SETTINGS_BY_MAJORITY {
-            // Releases before 0.8.0 also wait for all live ingesters. Their replicas and logs must reach the same state as these.
+            // Releases before 0.8.0 also waited for all live ingesters, and their logs must replay into the same state.
             let wanted = requests().next()?;
             let is_unanimous = self
                 .live(MemberRole::Ingester)

@@ -199,11 +199,6 @@ impl ControlState {
         response.unwrap_or_else(ControlResponse::Refused)
     }
 
-    /// Returns whether the level is decided. A new cluster begins at the first one, and is raised before it places its shards.
-    pub fn has_level(&self) -> bool {
-        self.level > ClusterLevel::FIRST || !self.shard_map.shards.is_empty()
-    }
-
     /// Returns the live members of a role, ordered by id.
     pub fn live(&self, role: MemberRole) -> impl Iterator<Item = &ClusterMember> {
         self.members.values().filter(move |member| member.live && member.role == role)

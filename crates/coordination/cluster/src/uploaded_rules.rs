@@ -212,7 +212,7 @@ impl RulesUse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ClusterLevel, ControlCommand, ControlResponse, ControlState};
+    use crate::{ControlCommand, ControlResponse, ControlState};
 
     fn group(tenant: &str, namespace: &str, name: &str) -> UploadedGroup {
         let tenant = (!tenant.is_empty()).then(|| tenant.to_owned());
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn commands_and_the_state_have_their_golden_bytes() {
         let stored = r#"{"namespace":{"tenant":"a","name":"n"},"name":"g","rules":2,"text":"name: g\n"}"#;
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         for (change, golden) in [
             (
                 RulesChange::Put { group: group("a", "n", "g"), rules_max: Some(5) },
@@ -245,14 +245,13 @@ mod tests {
             let command = ControlCommand::ChangeRules { change };
             let golden = format!(r#"{{"change_rules":{{"change":{golden}}}}}"#).into_bytes();
             assert_eq!(command.encode(), golden);
-            assert!(ControlCommand::decode_at(&golden, ClusterLevel(6)).is_err());
-            assert_eq!(ControlCommand::decode_at(&golden, ClusterLevel(7)).as_ref(), Ok(&command));
+            assert_eq!(ControlCommand::decode(&golden).as_ref(), Ok(&command));
             assert_eq!(state.apply(command), ControlResponse::Done);
         }
         let text = String::from_utf8(state.encode()).unwrap();
         assert!(text.contains(&format!(r#""uploaded_rules":[{stored}]"#)), "{text}");
         assert_eq!(ControlState::decode(text.as_bytes()).as_ref(), Ok(&state));
-        assert!(!state.is_same_for_recovery(&ControlState::default()));
+        assert!(!state.is_same_for_recovery(&ControlState::newest()));
         assert!(!String::from_utf8(state.summary().encode()).unwrap().contains("uploaded_rules"));
     }
 

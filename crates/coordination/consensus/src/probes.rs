@@ -34,7 +34,7 @@ pub struct NodeLatency {
 pub struct PeerLatency {
     /// The usual round trip to it; `None` if it did not answer the last probe within the election timeout.
     pub round_trip: Option<Duration>,
-    /// Its last response; `None` without one, and from releases before 0.4.0.
+    /// Its last response; `None` without one.
     pub reported: Option<NodeLatency>,
 }
 
@@ -125,7 +125,7 @@ async fn probe_one(
     let call = transport.call(node, GroupId::CONTROL, wire::PROBE, wire::encode(&()), timeout);
     let reported = match tokio::time::timeout(timeout, call).await.ok()? {
         Ok(body) => wire::decode(&body).ok().map(|(reported, _)| reported),
-        // The refusal of an earlier release is a round trip too.
+        // A refusal is a round trip too.
         Err(TransportError::Refused { .. }) => None,
         Err(TransportError::Unreachable { .. } | TransportError::Timeout { .. }) => return None,
     };

@@ -29,12 +29,12 @@ pub(crate) const APPEND: u32 = 3;
 pub(crate) const SNAPSHOT: u32 = 4;
 pub(crate) const TRANSFER_LEADER: u32 = 5;
 pub(crate) const READ_INDEX: u32 = 6;
-/// Asks where a replica's log ends. Releases before 0.3.0 refuse it, which counts as no response.
+/// Asks where a replica's log ends.
 pub(crate) const POSITION: u32 = 7;
-/// Asks a node how slow it is. Releases before 0.4.0 refuse it.
+/// Asks a node how slow it is.
 pub(crate) const PROBE: u32 = 8;
 
-/// Says that the follower replaces a deleted replica and keeps its promises. Release 0.1.0 ignores it, and never sends it.
+/// Says that the follower replaces a deleted replica and keeps its promises.
 pub(crate) const RECREATED: &[u8] = &[1];
 
 const LENGTH_BYTES: usize = 4;

@@ -4,7 +4,7 @@ use cluster::command::FirstIngester;
 use cluster::{ClusterLevel, ControlCommand, ControlResponse, ControlState, FormatError, StateError};
 use consensus::ConsensusError;
 use session::AlertStates;
-use tracing::{error, warn};
+use tracing::{error, info};
 
 use crate::ControlPlane;
 use crate::entry::{ControlEntry, PART_BYTES, RestorePart};
@@ -52,8 +52,8 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// Bootstraps the cluster on the last state of a lost one. A state that is too large for one log entry gets at least
-    /// [`ClusterLevel::RESTORE_IN_PARTS`].
+    /// Bootstraps the cluster on the last state of a lost one. A level below [`ClusterLevel::MINIMUM`] becomes
+    /// [`ClusterLevel::LAST_RELEASE`].
     ///
     /// # Errors
     /// If an entry is not committed, or the cluster is bootstrapped already.
@@ -63,16 +63,12 @@ impl ControlPlane {
         uuid: &str,
         ingesters: &[FirstIngester],
     ) -> Result<(), ProposalError> {
-        if state.level < ClusterLevel::RESTORE_IN_PARTS {
-            match self.commit(encode_restore(state.clone(), uuid, ingesters).await).await {
-                Err(ProposalError::Log(ConsensusError::TooLarge { bytes, .. })) => {
-                    state.level = ClusterLevel::RESTORE_IN_PARTS;
-                    warn!(bytes, level = %state.level, "raising the cluster level to restore a large state; earlier releases cannot join");
-                }
-                committed => return committed.map(drop),
-            }
+        if state.check_level().is_err() {
+            info!(from = %state.level, to = %ClusterLevel::LAST_RELEASE, "raising the level of the restored cluster");
+            state.level = ClusterLevel::LAST_RELEASE;
         }
-        let command = encode_restore(state, uuid, ingesters).await;
+        let command = ControlCommand::Restore { state, uuid: uuid.to_owned(), ingesters: ingesters.to_vec() };
+        let command = service::blocking(move || command.encode()).await.expect("encoding does not panic");
         if command.len() as u64 > ControlState::BYTES_MAX {
             return Err(ProposalError::TooLarge(command.len()));
         }
@@ -88,9 +84,4 @@ impl ControlPlane {
             response => Ok(response),
         }
     }
-}
-
-async fn encode_restore(state: Box<ControlState>, uuid: &str, ingesters: &[FirstIngester]) -> Vec<u8> {
-    let command = ControlCommand::Restore { state, uuid: uuid.to_owned(), ingesters: ingesters.to_vec() };
-    service::blocking(move || command.encode()).await.expect("encoding does not panic")
 }

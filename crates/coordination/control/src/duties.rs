@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use cluster::command::FirstIngester;
-use cluster::{ClusterLevel, ControlCommand, ControlState, MemberRole, SeriesLimits, ShardMap, planner};
+use cluster::{ControlCommand, ControlState, MemberRole, SeriesLimits, ShardMap, planner};
 use consensus::ConsensusError;
 use model::NodeId;
 use session::NumberSetting;
@@ -96,52 +96,46 @@ impl ControlLeader {
     async fn reconcile(&self, state: &ControlState) {
         // A cluster restored from its blocks already has shards.
         let is_new = state.shard_map.shards.is_empty();
-        // Read before the level is decided: a member that reports its release in between must not let the shards go first.
-        let is_level_known = self.plane.leases.knows_all_releases(state);
-        // A new cluster is ready once it has shards, and by then it must have its level. If this leader fails
-        // before, the next one still sees that the cluster is new.
-        if self.raise_rules(state, is_new).await && is_new {
+        if is_new {
+            self.key_rule.note_new_cluster();
+        }
+        self.raise_level(state).await;
+        if state.check_level().is_err() {
+            // The raise waits for members that are gone, so their memberships must still end.
+            for command in self.plan_departures(state, Instant::now()) {
+                self.propose(command).await;
+            }
             return;
         }
+        if let Some(require_key) = self.key_rule.next(state, &self.plane.leases, Instant::now()) {
+            self.propose(require_key).await;
+            // A new cluster is ready once it has shards, and by then it must require its key. If this leader fails
+            // before, the next one still sees that the cluster is new.
+            if is_new {
+                return;
+            }
+        }
         let has_replicas = state.shard_map.shards.values().any(|shard| !shard.replicas.is_empty());
-        let placement = if !has_replicas && is_level_known { self.first_placement(state) } else { None };
+        let placement = if has_replicas { None } else { self.first_placement(state) };
         for command in placement.into_iter().chain(self.plan(state, Instant::now())) {
             self.propose(command).await;
         }
     }
 
-    /// Raises the cluster's level and requires its key when due; returns whether anything was due.
-    async fn raise_rules(&self, state: &ControlState, is_new: bool) -> bool {
-        if is_new {
-            self.plane.level.note_new_cluster();
-            self.key_rule.note_new_cluster();
-        }
-        let is_raise_due = self.raise_level(state).await;
-        let Some(require_key) = self.key_rule.next(state, &self.plane.leases, Instant::now()) else {
-            return is_raise_due;
-        };
-        self.propose(require_key).await;
-        true
-    }
-
-    /// Raises the cluster's level when due; returns whether it was due.
-    async fn raise_level(&self, state: &ControlState) -> bool {
-        let Some(raise) = self.plane.level.due(state, &self.plane.leases, Instant::now()).await else {
-            return false;
-        };
-        if let Some(command) = raise.command(&self.plane.feed.state(), &self.plane.leases) {
+    /// Raises the cluster's level when due.
+    async fn raise_level(&self, state: &ControlState) {
+        if let Some(raise) = self.plane.level.due(state, &self.plane.leases, Instant::now()).await
+            && let Some(command) = raise.command(&self.plane.feed.state(), &self.plane.leases)
+        {
             self.propose(command).await;
         }
-        true
     }
 
-    /// Returns the commands to propose. Pure except for the lease table and the list of waits.
-    fn plan(&self, state: &ControlState, now: Instant) -> Vec<ControlCommand> {
+    /// Returns the commands that end silent memberships, and remove members that are gone.
+    fn plan_departures(&self, state: &ControlState, now: Instant) -> Vec<ControlCommand> {
         let mut commands = Vec::new();
-        let mut expires_ingester = false;
         for (node, epoch) in self.plane.leases.lapsed(state, self.plane.config.lease, now) {
             if let Some(member) = state.members.get(&node) {
-                expires_ingester |= member.role == MemberRole::Ingester;
                 warn!(role = %member.role, name = member.name, %node, %epoch, "membership expired");
             }
             commands.push(ControlCommand::Expire { node, epoch });
@@ -158,6 +152,15 @@ impl ControlLeader {
                 commands.push(ControlCommand::Forget { node: member.node, epoch: member.epoch });
             }
         }
+        commands
+    }
+
+    /// Returns the commands to propose. Pure except for the lease table and the list of waits.
+    fn plan(&self, state: &ControlState, now: Instant) -> Vec<ControlCommand> {
+        let mut commands = self.plan_departures(state, now);
+        let expires_ingester = state.live(MemberRole::Ingester).any(|member| {
+            commands.contains(&ControlCommand::Expire { node: member.node, epoch: member.epoch })
+        });
         commands.extend(self.first_limits(state));
         // This state still shows the expiring ingester as live, so the planner might give it the vote of a live one.
         // Leave planning to the next round.
@@ -166,6 +169,7 @@ impl ControlLeader {
         }
         let replace_after = self.plane.leases.find_duration(state, NumberSetting::ReplaceAfterMs);
         let replace_after = replace_after.unwrap_or(self.config.replace_after);
+        let away = self.plane.leases.away(state, now);
         let is_lost = |node| away.get(&node).is_some_and(|away| *away >= replace_after);
         let durations = self.config.hung_disks.load();
         let hung_disks = planner::HungDisks { durations: &durations, replace_after };
@@ -182,7 +186,7 @@ impl ControlLeader {
     fn first_limits(&self, state: &ControlState) -> Option<ControlCommand> {
         let limits = self.config.limits.load_full();
         let is_new = state.shard_map.shards.is_empty();
-        if !is_new || state.level < ClusterLevel::SERIES_LIMITS || limits == state.series_limits {
+        if !is_new || limits == state.series_limits {
             return None;
         }
         info!(label = limits.label, series = limits.series, total = limits.total, "setting series limits");

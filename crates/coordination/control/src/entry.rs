@@ -84,9 +84,14 @@ impl<'a> ControlEntry<'a> {
     pub(crate) fn needs(&self) -> (ClusterLevel, &str) {
         let level = match self {
             Self::State(command) => return command.needs(),
-            Self::Alerts(command) if command.has_gap_starts() => ClusterLevel::GAP_STARTS,
+            Self::Alertmanager(AlertmanagerCommand::PutSilenceEvicting { .. }) => {
+                ClusterLevel::SILENCE_EVICTION
+            }
             Self::Alerts(
-                AlertCommand::Take { .. } | AlertCommand::Change { .. } | AlertCommand::Drop { .. },
+                AlertCommand::Take { .. }
+                | AlertCommand::Change { .. }
+                | AlertCommand::Drop { .. }
+                | AlertCommand::Progress { .. },
             )
             | Self::Alertmanager(
                 AlertmanagerCommand::PutAlerts(..)
@@ -97,14 +102,10 @@ impl<'a> ControlEntry<'a> {
                 | AlertmanagerCommand::LogMore { .. }
                 | AlertmanagerCommand::Restore(..)
                 | AlertmanagerCommand::Prune { .. },
-            ) => ClusterLevel::ALERT_STATE,
-            Self::Alerts(AlertCommand::Progress { .. }) => ClusterLevel::RECORDING_PROGRESS,
-            Self::Alertmanager(AlertmanagerCommand::PutSilenceEvicting { .. }) => {
-                ClusterLevel::SILENCE_EVICTION
-            }
-            Self::RestoredAlerts(_) => ClusterLevel::OWNED_BUCKET,
-            Self::RestorePart(_) => ClusterLevel::RESTORE_IN_PARTS,
-            Self::Usage(_) => ClusterLevel::USAGE,
+            )
+            | Self::RestoredAlerts(_)
+            | Self::RestorePart(_)
+            | Self::Usage(_) => ClusterLevel::FIRST,
         };
         (level, "")
     }
@@ -147,14 +148,14 @@ mod tests {
         let evicting = AlertmanagerCommand::decode(silence).expect("a command");
         for (entry, level, golden) in [
             (ControlEntry::State(Box::new(clean)), 0, &br#"{"clean_deletes":{"at_ms":1}}"#[..]),
-            (ControlEntry::Alerts(AlertCommand::Drop { right }), 1, b"\x01\x03\x01g\x02"),
-            (ControlEntry::State(Box::new(ControlCommand::NoteBucket)), 8, br#""note_bucket""#),
+            (ControlEntry::Alerts(AlertCommand::Drop { right }), 0, b"\x01\x03\x01g\x02"),
+            (ControlEntry::State(Box::new(ControlCommand::NoteBucket)), 0, br#""note_bucket""#),
             (ControlEntry::Alertmanager(evicting), 10, silence),
-            (ControlEntry::RestoredAlerts(b""), 4, b"\x1f"),
-            (ControlEntry::Usage(notes), 4, b"\x1d{\"at_ms\":1,\"reads\":[],\"has_lost\":false}"),
+            (ControlEntry::RestoredAlerts(b""), 0, b"\x1f"),
+            (ControlEntry::Usage(notes), 0, b"\x1d{\"at_ms\":1,\"reads\":[],\"has_lost\":false}"),
             (
                 ControlEntry::RestorePart(part),
-                4,
+                0,
                 b"\x1e\x01\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0ab",
             ),
         ] {

@@ -50,8 +50,6 @@ struct LastSign {
 pub(crate) enum OldestRead {
     /// No heartbeat has arrived yet.
     Unknown,
-    /// The member's release does not report it.
-    Unsaid,
     /// The member reads blocks of this version and later ones.
     From(u64),
 }
@@ -77,11 +75,7 @@ impl LeaseTable {
         }
         let since = known.map_or(now, |known| known.since);
         let has_key = known.is_some_and(|known| known.has_key);
-        let room = if software.level < ClusterLevel::ROOM_REPORTS {
-            Some(IngesterRoom::UNLIMITED)
-        } else {
-            known.and_then(|known| known.room.clone())
-        };
+        let room = known.and_then(|known| known.room.clone());
         let settings = known.and_then(|known| known.settings.clone());
         let software = Some(software);
         heard.insert(
@@ -213,6 +207,13 @@ impl LeaseTable {
         state.members.values().filter(|member| member.live).all(|member| self.software(member).is_some())
     }
 
+    /// Returns whether a live member has reported a release before the last one.
+    pub(crate) fn has_old_member(&self, state: &ControlState) -> bool {
+        let mut releases =
+            state.members.values().filter(|member| member.live).filter_map(|member| self.software(member));
+        releases.any(|software| software.level < ClusterLevel::LAST_RELEASE)
+    }
+
     /// Returns the oldest version that any live member with queries or a backup may still read from; `None` while one of them has sent no
     /// heartbeat. The present version when there are no such members.
     pub(crate) fn oldest_version(&self, state: &ControlState) -> Option<u64> {
@@ -226,7 +227,6 @@ impl LeaseTable {
             let heard = heard.get(&member.node).filter(|heard| heard.epoch == member.epoch);
             match heard.map_or(OldestRead::Unknown, |heard| heard.reads) {
                 OldestRead::Unknown => return None,
-                OldestRead::Unsaid => {}
                 OldestRead::From(version) => oldest = oldest.min(version),
             }
         }
@@ -315,7 +315,7 @@ mod tests {
     }
 
     fn bootstrapped() -> ControlState {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         let settings = ClusterSettings::default();
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         state
@@ -328,12 +328,12 @@ mod tests {
         let table = LeaseTable::default();
         let now = Instant::now();
         let lease = Duration::from_secs(5);
-        assert!(table.renew(node, epoch, MemberRelease::own(), OldestRead::Unsaid, now));
+        assert!(table.renew(node, epoch, MemberRelease::own(), OldestRead::Unknown, now));
         assert_eq!(table.lapsed(&state, lease, now + lease), []);
         let late = now + lease * 2;
         assert_eq!(table.lapsed(&state, lease, late), [(node, epoch)]);
         assert!(
-            !table.renew(node, epoch, MemberRelease::own(), OldestRead::Unsaid, late),
+            !table.renew(node, epoch, MemberRelease::own(), OldestRead::Unknown, late),
             "the log is being told that it ended"
         );
         assert_eq!(table.lapsed(&state, lease, late), [(node, epoch)], "the log may not have taken it");
@@ -341,7 +341,7 @@ mod tests {
         assert!(
             again == node
                 && next != epoch
-                && table.renew(node, next, MemberRelease::own(), OldestRead::Unsaid, late)
+                && table.renew(node, next, MemberRelease::own(), OldestRead::Unknown, late)
         );
     }
 
@@ -362,16 +362,14 @@ mod tests {
     }
 
     #[test]
-    fn room_is_unknown_until_it_is_reported_unless_the_release_reports_none() {
+    fn room_is_unknown_until_it_is_reported() {
         let mut state = bootstrapped();
         let table = LeaseTable::default();
-        let (old, epoch) = join(&mut state, "old", MemberRole::Ingester);
-        table.renew(old, epoch, MemberRelease::from_wire("0.5.0", 6), OldestRead::Unsaid, Instant::now());
         let (new, epoch) = join(&mut state, "new", MemberRole::Ingester);
-        table.renew(new, epoch, MemberRelease::own(), OldestRead::Unsaid, Instant::now());
-        assert_eq!(table.rooms(&state), [(old, IngesterRoom::UNLIMITED)].into());
+        table.renew(new, epoch, MemberRelease::own(), OldestRead::Unknown, Instant::now());
+        assert!(table.rooms(&state).is_empty());
         table.note_room(new, &RoomReport { memory_bytes_max: 1, disk_bytes_max: 2, replicas: Vec::new() });
-        table.renew(new, epoch, MemberRelease::own(), OldestRead::Unsaid, Instant::now());
+        table.renew(new, epoch, MemberRelease::own(), OldestRead::Unknown, Instant::now());
         assert_eq!(table.rooms(&state)[&new].capacity, Footprint { memory_bytes: 1, disk_bytes: 2 });
         join(&mut state, "new", MemberRole::Ingester);
         assert!(!table.rooms(&state).contains_key(&new), "it may have restarted with other limits");
@@ -393,8 +391,6 @@ mod tests {
         assert_eq!(table.oldest_version(&state), None);
         table.renew(a, a_epoch, MemberRelease::own(), OldestRead::From(3), now);
         assert_eq!(table.oldest_version(&state), None);
-        table.renew(b, b_epoch, MemberRelease::own(), OldestRead::Unsaid, now);
-        assert_eq!(table.oldest_version(&state), Some(3));
         table.renew(b, b_epoch, MemberRelease::own(), OldestRead::From(2), now);
         assert_eq!(table.oldest_version(&state), Some(2));
         join(&mut state, "b", MemberRole::Ruler);
@@ -425,7 +421,7 @@ mod tests {
             .apply(ControlCommand::Establish { settings: ClusterSettings::default(), ingesters: Vec::new() });
         let leases = LeaseTable::default();
         let (node, epoch) = join(&mut state, "first", MemberRole::Compactor);
-        leases.renew(node, epoch, MemberRelease::own(), OldestRead::Unsaid, Instant::now());
+        leases.renew(node, epoch, MemberRelease::own(), OldestRead::Unknown, Instant::now());
         leases.note_causes(node, Vec::new(), &["NornSamplesDropped".to_owned()]);
         assert_eq!(leases.undecided_alarms(&state), ["NornSamplesDropped"]);
         state.apply(ControlCommand::Expire { node, epoch });

@@ -334,14 +334,13 @@ mod tests {
     }
 
     #[test]
-    fn a_member_of_the_first_release_stops_at_the_state() {
-        let mut machine = machine(ClusterLevel::FIRST);
-        let right = GroupRight { group: LEASE.to_owned(), epoch: Epoch(1) };
-        let prune = AlertmanagerCommand::Prune { at: TimestampMs(0) };
-        for command in [AlertCommand::Drop { right }.encode(), prune.encode()] {
-            let refused = machine.apply(0, &command).expect_err("it cannot read it");
-            assert!(refused.0.contains("start norn 0.2.0 or newer"), "{refused}");
-        }
+    fn a_member_stops_at_a_level_that_it_does_not_read() {
+        let mut machine = machine(ClusterLevel::LAST_RELEASE);
+        let level = ClusterLevel::NEWEST;
+        let raise = ControlCommand::RaiseLevel { level, release: String::new(), newest_member: Epoch(1) };
+        let refused = machine.apply(0, &raise.encode()).expect_err("it cannot read it");
+        let release = level.first_release().expect("it is in the table");
+        assert!(refused.0.contains(&format!("start norn {release} or newer")), "{refused}");
     }
 
     /// Returns the entries of a restore under a uuid.

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use cluster::room::RoomReports;
 use cluster::{
-    ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole, StateError, planner,
+    ClusterLevel, ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole, StateError,
+    planner,
 };
 use consensus::{ConsensusError, GroupState, RaftGroup};
 use model::{Epoch, ErrorKind, NodeId};
@@ -84,6 +85,15 @@ impl ControlService {
         consensus_status(error, |node| self.plane.addresses.get(node))
     }
 
+    /// Sends the caller to the leader, unless this replica leads.
+    fn check_leader(&self) -> Result<(), Status> {
+        let group = &self.plane.group;
+        if group.is_leader() {
+            return Ok(());
+        }
+        Err(self.refuse(&ConsensusError::NotLeader { group: group.id(), leader: group.leader() }))
+    }
+
     /// Waits for a moment until the cluster is bootstrapped, unless another node leads and knows better.
     async fn is_bootstrapped(&self) -> bool {
         if self.plane.group.leader().is_some_and(|leader| leader != self.plane.config.node) {
@@ -108,6 +118,27 @@ impl ControlService {
         Err(status(ErrorKind::Invalid, message))
     }
 
+    /// Refuses a release before the last one, unless the cluster still runs one. There it is this release that waits, and the
+    /// others must be able to restart.
+    fn check_release(&self, software: &MemberRelease) -> Result<(), Status> {
+        let state = self.plane.feed.state();
+        if software.level >= ClusterLevel::LAST_RELEASE || self.plane.leases.has_old_member(&state) {
+            return Ok(());
+        }
+        self.check_leader()?;
+        if !self.plane.leases.knows_all_releases(&state) {
+            return Err(status(ErrorKind::Unavailable, "the leader has not heard from all members yet"));
+        }
+        let message = format!(
+            "cluster {:?} runs norn {}, beside which norn {} does not work: start norn {} or newer",
+            self.plane.config.cluster,
+            cluster::RELEASE,
+            software.release,
+            ClusterLevel::LAST_RELEASE.first_release().unwrap_or_default()
+        );
+        Err(status(ErrorKind::Invalid, message))
+    }
+
     /// Returns the releases that members have reported to this leader.
     fn software(&self, state: &ControlState) -> Vec<MemberSoftware> {
         let report = |member: &cluster::ClusterMember| {
@@ -120,10 +151,7 @@ impl ControlService {
     /// Chooses the replicas of a split in place of its proposer, since only the leader knows where there is room.
     fn place_split(&self, command: &mut ControlCommand) -> Result<(), Status> {
         let ControlCommand::SplitShard { parent, shard, replicas } = command else { return Ok(()) };
-        if !self.plane.group.is_leader() {
-            let group = self.plane.group.id();
-            return Err(self.refuse(&ConsensusError::NotLeader { group, leader: self.plane.group.leader() }));
-        }
+        self.check_leader()?;
         let state = self.plane.feed.state();
         // The state answers a split that is repeated or invalid.
         if state.shard_map.shards.contains_key(shard) || !state.shard_map.shards.contains_key(parent) {
@@ -138,10 +166,7 @@ impl ControlService {
     /// Refuses series limits without a majority: their proposer knows of the others only what its last heartbeat brought.
     fn check_limits(&self, command: &ControlCommand) -> Result<(), Status> {
         let ControlCommand::SetSeriesLimits { limits } = command else { return Ok(()) };
-        if !self.plane.group.is_leader() {
-            let group = self.plane.group.id();
-            return Err(self.refuse(&ConsensusError::NotLeader { group, leader: self.plane.group.leader() }));
-        }
+        self.check_leader()?;
         if self.plane.leases.has_majority(&self.plane.feed.state(), limits) {
             return Ok(());
         }
@@ -183,6 +208,7 @@ impl Control for ControlService {
         let software = MemberRelease::from_wire(&request.release, request.level);
         let _joining = self.plane.level.begin_join().await;
         self.check_level(&software)?;
+        self.check_release(&software)?;
         let command = ControlCommand::Join {
             name: request.name,
             role,
@@ -251,13 +277,9 @@ impl Control for ControlService {
         // A leader that was deposed must not keep a membership alive that its successor ends.
         self.plane.group.read_barrier().await.map_err(|e| self.refuse(&e))?;
         // Followers pass the barrier as well. A heartbeat that only they know of does not keep a membership alive.
-        if !self.plane.group.is_leader() {
-            let group = self.plane.group.id();
-            let leader = self.plane.group.leader();
-            return Err(self.refuse(&ConsensusError::NotLeader { group, leader }));
-        }
+        self.check_leader()?;
         let state = self.plane.feed.state();
-        let reads = oldest_version.map_or(OldestRead::Unsaid, OldestRead::From);
+        let reads = oldest_version.map_or(OldestRead::Unknown, OldestRead::From);
         let software = MemberRelease::from_wire(&release, level);
         let is_member = state.is_current(node, epoch) && software.level >= state.level;
         if !is_member || !self.plane.leases.renew(node, epoch, software, reads, Instant::now()) {
@@ -359,11 +381,7 @@ impl Control for ControlService {
         request: Request<HoldLevelRequest>,
     ) -> Result<Response<HoldLevelResponse>, Status> {
         self.plane.group.read_barrier().await.map_err(|e| self.refuse(&e))?;
-        if !self.plane.group.is_leader() {
-            let group = self.plane.group.id();
-            let leader = self.plane.group.leader();
-            return Err(self.refuse(&ConsensusError::NotLeader { group, leader }));
-        }
+        self.check_leader()?;
         let held = self.plane.level.hold(request.into_inner().hold).await;
         held.map_err(|error| {
             status(

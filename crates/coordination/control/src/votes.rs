@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use cluster::majority::find_majority;
 use cluster::redundancy::list_names;
-use cluster::{ClusterLevel, ClusterMember, ControlState, MemberRole, SeriesLimits};
+use cluster::{ClusterMember, ControlState, MemberRole, SeriesLimits};
 use proto::control::{AgreedSettings, SettingDigest};
 use session::{NumberSetting, SharedSettings};
 
@@ -70,12 +70,7 @@ impl LeaseTable {
         };
         let mut majorities = BTreeMap::new();
         for (name, values) in self.collect_votes(voters.iter().copied().filter(may_vote)) {
-            let value = if needs_all_voters(state, role) {
-                find_unanimous(&values, voters.len())
-            } else {
-                find_majority(values, voters.len())
-            };
-            majorities.extend(value.map(|value| (name, value)));
+            majorities.extend(find_majority(values, voters.len()).map(|value| (name, value)));
         }
         // If all members that the cluster remembers have the same value, as a single one does, no wait can change the result.
         let members = list_members(state, role);
@@ -98,7 +93,6 @@ impl LeaseTable {
     }
 
     /// Returns the members of a role that count: all ingesters, dead ones too, and those of other roles that have not left.
-    /// While all must agree, none counts as having left: the one that is away may have the longer retention.
     fn list_voters<'a>(
         &self,
         state: &'a ControlState,
@@ -108,7 +102,6 @@ impl LeaseTable {
         let away = self.away(state, now);
         let has_left = |member: &ClusterMember| {
             role != MemberRole::Ingester
-                && !needs_all_voters(state, role)
                 && away.get(&member.node).is_some_and(|away| *away >= self.lease * LEASES_UNTIL_LEFT)
         };
         list_members(state, role).into_iter().filter(|member| !has_left(member)).collect()
@@ -138,7 +131,7 @@ impl LeaseTable {
             if lacks_majority && (asks_for_change || values.len() > 1) {
                 sentences.push(describe_missing_majority(&name, &values, role, &voters));
             } else {
-                sentences.extend(describe_minority(&name, values, state, role));
+                sentences.extend(describe_minority(&name, values));
             }
         }
         sentences
@@ -179,12 +172,6 @@ fn list_members(state: &ControlState, role: MemberRole) -> Vec<&ClusterMember> {
     state.members.values().filter(|member| member.role == role && !member.is_command()).collect()
 }
 
-/// Returns whether a majority is not enough yet. 0.7.0 kept the longer retention where compactors differed, and an upgrade
-/// must not remove samples while it can still be rolled back.
-fn needs_all_voters(state: &ControlState, role: MemberRole) -> bool {
-    role == MemberRole::Compactor && state.level < ClusterLevel::SETTINGS_BY_MAJORITY
-}
-
 /// Returns the value that all of the members have loaded.
 fn find_unanimous(values: &[u64], members: usize) -> Option<u64> {
     let first = *values.first()?;
@@ -192,19 +179,9 @@ fn find_unanimous(values: &[u64], members: usize) -> Option<u64> {
 }
 
 /// Names the members outside the largest group first, and says whether that group's value will hold for all.
-fn describe_minority(
-    setting: &str,
-    values: MembersByDigest<'_>,
-    state: &ControlState,
-    role: MemberRole,
-) -> Option<String> {
-    let outcome = if !SharedSettings::is_cluster_wide(setting) {
-        String::new()
-    } else if needs_all_voters(state, role) {
-        format!(", and from level {} on the majority's value holds", ClusterLevel::SETTINGS_BY_MAJORITY)
-    } else {
-        ", and the majority's value holds".to_owned()
-    };
+fn describe_minority(setting: &str, values: MembersByDigest<'_>) -> Option<String> {
+    let outcome =
+        if SharedSettings::is_cluster_wide(setting) { ", and the majority's value holds" } else { "" };
     let mut groups: Vec<Vec<&str>> = values.into_values().collect();
     groups.sort_by_key(Vec::len);
     let largest = groups.pop()?;

@@ -1,7 +1,7 @@
 //! Carries the heartbeats of all groups to a node on one lasting stream, so that their cost does not grow with each shard.
 //!
 //! A link exists only while it works. After a heartbeat without a response the transport drops it and uses streams of single groups,
-//! which find a node that has moved, or runs an earlier release again.
+//! which find a node that has moved.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -164,10 +164,8 @@ impl RaftTransport for GrpcTransport {
         let head = HeartbeatRequests { founding: self.bootstrap_id, to_node: to.0, heartbeats: Vec::new() };
         let responses = responses.map(move |response| {
             let response = response.map_err(|status| peer.failure(&status))?;
-            if response.serves_heartbeats {
-                let open = || Arc::new(HeartbeatLink::open(peer.client.clone(), head.clone()));
-                links.lock().entry(to).or_insert_with(open);
-            }
+            let open = || Arc::new(HeartbeatLink::open(peer.client.clone(), head.clone()));
+            links.lock().entry(to).or_insert_with(open);
             Ok(response.body)
         });
         Ok(responses.boxed())

@@ -2,13 +2,11 @@
 
 use model::{ErrorKind, NodeId};
 use proto::error::status;
+use tonic::Status;
 use tonic::metadata::MetadataValue;
-use tonic::{Code, Status};
 
-/// Metadata key that marks the refusal; since 0.8.0.
+/// Metadata key that marks the refusal.
 const WRONG_NODE_KEY: &str = "norn-wrong-node";
-/// How the refusals of releases up to 0.7.0 end, which have no mark.
-const UNMARKED_ENDINGS: [&str; 2] = ["this node belongs to another cluster", ": the address was reassigned"];
 
 /// Why a message is not for this node.
 #[derive(Clone, Copy, Debug)]
@@ -31,11 +29,9 @@ impl From<WrongNode> for Status {
     }
 }
 
-/// Returns whether a call was refused as [`WrongNode`], by this release or an earlier one.
+/// Returns whether a call was refused as [`WrongNode`].
 pub(crate) fn is_from_wrong_node(refusal: &Status) -> bool {
-    let is_unmarked = || UNMARKED_ENDINGS.iter().any(|words| refusal.message().ends_with(words));
     refusal.metadata().contains_key(WRONG_NODE_KEY)
-        || (refusal.code() == Code::InvalidArgument && is_unmarked())
 }
 
 #[cfg(test)]
@@ -49,18 +45,7 @@ mod tests {
             let refusal = Status::from(wrong);
             let reworded = Status::with_metadata(refusal.code(), "other words", refusal.metadata().clone());
             assert!(is_from_wrong_node(&reworded), "{wrong:?}");
-        }
-    }
-
-    #[test]
-    fn without_the_mark_only_the_refusals_of_0_7_0_are_recognised() {
-        for (kind, message, expected) in [
-            (ErrorKind::Invalid, "this node belongs to another cluster", true),
-            (ErrorKind::Invalid, "this is node 1, not node 2: the address was reassigned", true),
-            (ErrorKind::Invalid, "the stream has no messages", false),
-            (ErrorKind::Internal, "a peer said: this node belongs to another cluster", false),
-        ] {
-            assert_eq!(is_from_wrong_node(&status(kind, message)), expected, "{message}");
+            assert!(!is_from_wrong_node(&status(ErrorKind::Invalid, refusal.message())), "{wrong:?}");
         }
     }
 }

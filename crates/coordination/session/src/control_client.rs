@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use alertmanager_state::{CommandResult, response};
 use alerts::{AlertCommand, AlertingState, GroupAlertState};
-use cluster::{ClusterLevel, ControlCommand, ControlResponse, ControlState, MemberRole};
+use cluster::{ControlCommand, ControlResponse, ControlState, MemberRole};
 use model::{ErrorCause, ErrorKind, ErrorReason};
 use proto::alerts::alert_book_client::AlertBookClient;
 use proto::alerts::{ChangeRequest, ReadRequest};
@@ -14,8 +14,9 @@ use proto::connect::{Channel, Connector};
 use proto::control::control_client::ControlClient as Generated;
 use proto::control::{
     HeartbeatRequest, HeartbeatResponse, HoldLevelRequest, JoinRequest, JoinResponse, ProposeRequest,
+    StatusRequest, StatusResponse,
 };
-use proto::error::{is_unreachable, kind_of_status, leader_address};
+use proto::error::{is_unreachable, kind_of_status, leader_address, not_leader};
 use proto::notifications::notifications_client::NotificationsClient;
 use proto::timers::{FAILOVER_MAX, fits};
 use tokio::time::Instant;
@@ -101,10 +102,25 @@ impl ControlClient {
     /// Holds the cluster level, or raises it as soon as all members read a higher one.
     ///
     /// # Errors
-    /// As [`ControlClient::join`]; an ingester of the first release does not know this call.
+    /// As [`ControlClient::join`].
     pub async fn hold_level(&self, state: &ControlState, hold: bool) -> Result<(), SessionError> {
         let call = |mut client: Generated<Channel>| async move {
             client.hold_level(HoldLevelRequest { hold }).await.map(drop)
+        };
+        self.on_leader(state, call).await
+    }
+
+    /// Returns the status of the leader, which alone knows the members' releases and room.
+    ///
+    /// # Errors
+    /// As [`ControlClient::join`].
+    pub async fn ask_leader(&self, state: &ControlState) -> Result<StatusResponse, SessionError> {
+        let call = |mut client: Generated<Channel>| async move {
+            let response = client.status(StatusRequest {}).await?.into_inner();
+            if response.leader != 0 && response.leader == response.node {
+                return Ok(response);
+            }
+            Err(not_leader(Some(response.leader_address.as_str()).filter(|address| !address.is_empty())))
         };
         self.on_leader(state, call).await
     }
@@ -118,12 +134,7 @@ impl ControlClient {
         state: &ControlState,
         command: &AlertCommand,
     ) -> Result<(), SessionError> {
-        let encoded = if state.level >= ClusterLevel::GAP_STARTS {
-            command.encode()
-        } else {
-            command.without_gap_starts().encode()
-        };
-        let request = ChangeRequest { command: encoded.into() };
+        let request = ChangeRequest { command: command.encode().into() };
         let call = |channel: Channel| {
             let request = request.clone();
             async move { AlertBookClient::new(channel).change(request).await.map(tonic::Response::into_inner) }

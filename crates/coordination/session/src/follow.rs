@@ -129,7 +129,7 @@ fn absorb(update: StateUpdate, session: &ClusterSession) -> Result<(), StateStre
                 return Err(broken(reason));
             }
             // A known state stays known. No command takes the settings away, so only a snapshot could.
-            if snapshot.settings.is_none() && session.known_state().is_ok() {
+            if snapshot.settings.is_none() && session.copy().settings.is_some() {
                 return Err(broken("the ingester has no control state"));
             }
             *snapshot
@@ -177,6 +177,7 @@ mod tests {
     #[test]
     fn a_known_state_outlasts_a_gap_in_its_stream() {
         let session = create_session();
+        session.change_state(|state| *state = Arc::new(ControlState::newest()));
         let command =
             ControlCommand::Establish { settings: ClusterSettings::default(), ingesters: Vec::new() };
         for (version, is_applied, known) in
@@ -192,7 +193,7 @@ mod tests {
     fn a_known_state_is_not_replaced_by_one_without_a_cluster() {
         let session = create_session();
         for (version, has_settings, is_applied) in [(1, false, true), (2, true, true), (3, false, false)] {
-            let mut snapshot = ControlState::default();
+            let mut snapshot = ControlState::newest();
             snapshot.version = version;
             snapshot.settings = has_settings.then(Arc::default);
             let outcome = absorb(StateUpdate::Snapshot(Box::new(snapshot)), &session);

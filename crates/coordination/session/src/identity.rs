@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::{ClusterLevel, ControlState, DeleteOrder, InvalidDelete, LabelBorder};
+use cluster::{ControlState, DeleteOrder, InvalidDelete, LabelBorder};
 use model::TimestampMs;
 use selection::{ExternalLabels, SeriesDelete};
 
@@ -12,11 +12,9 @@ pub fn external_labels(state: &ControlState) -> ExternalLabels {
     ExternalLabels::new(&settings.external_labels).with_former(settings.former_labels().iter().cloned())
 }
 
-/// Returns the labels that writers leave out of the samples of a time. While a cluster may have members that count two forms of a
-/// series twice, there are none.
+/// Returns the labels that writers leave out of the samples of a time.
 pub fn omitted_labels(state: &ControlState, time_ms: TimestampMs) -> ExternalLabels {
-    let settings = state.settings.as_ref().filter(|_| state.level >= ClusterLevel::CANONICAL_SERIES);
-    let Some(settings) = settings else { return ExternalLabels::default() };
+    let Some(settings) = &state.settings else { return ExternalLabels::default() };
     let mut labels = settings.external_labels.clone();
     let mut former = settings.former_labels().to_vec();
     for LabelBorder { label, .. } in settings.label_borders().iter().filter(|border| time_ms < border.from_ms)

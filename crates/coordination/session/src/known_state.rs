@@ -1,7 +1,7 @@
 //! Keeps the empty control state, with which a session begins, from leaving this crate.
 //!
-//! It reads like a cluster at level 0 without labels, members or blocks, so no answer may rest on it. A [`ClusterSession`]
-//! therefore gives out the state only in these ways:
+//! It reads like a cluster without labels, members or blocks, so no answer may rest on it. The state of a cluster that is too old for
+//! this release counts as unknown too. A [`ClusterSession`] therefore gives out the state only in these ways:
 //! - A worker waits for a [`KnownSession`] at its start, and passes it on to what it builds.
 //! - Code that may run earlier asks for a [`KnownSession`] or one [`KnownState`], and handles [`UnknownState`].
 //! - A part of a role that is set up earlier, but needs a [`KnownSession`], is kept in a [`WhenKnown`].
@@ -11,7 +11,7 @@ use std::ops::Deref;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use cluster::{ClusterSettings, ControlState, MemberRole};
+use cluster::{ClusterLevel, ClusterSettings, ControlState, MemberRole, OldCluster};
 use model::ErrorKind;
 use parking_lot::Mutex;
 use storage::StorageError;
@@ -27,12 +27,18 @@ pub struct KnownSession(Arc<ClusterSession>);
 /// The control state of a bootstrapped cluster. Only [`ClusterSession::known_state`] makes one.
 pub struct KnownState(Arc<ControlState>);
 
-/// A process has not received the control state.
+/// Why a process has no control state to work with.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error(
-    "this {0} does not know its cluster yet: it is starting, or cannot reach a majority of the ingesters"
-)]
-pub struct UnknownState(MemberRole);
+pub enum UnknownState {
+    /// It has not arrived.
+    #[error(
+        "this {0} does not know its cluster yet: it is starting, or cannot reach a majority of the ingesters"
+    )]
+    Missing(MemberRole),
+    /// See [`OldCluster`].
+    #[error("the cluster is too old for the release of this {0}: {step}", step = OldCluster::describe_step())]
+    OldCluster(MemberRole),
+}
 
 /// A value that is built from a [`KnownSession`] at its first use.
 pub struct WhenKnown<T> {
@@ -49,8 +55,13 @@ impl ClusterSession {
     /// # Errors
     /// Before it has arrived. Once known, it stays so.
     pub fn known_state(&self) -> Result<KnownState, UnknownState> {
-        let state = self.copy();
-        if state.settings.is_some() { Ok(KnownState(state)) } else { Err(UnknownState(self.config().role)) }
+        if self.is_known.load(Ordering::Acquire) {
+            Ok(KnownState(self.copy()))
+        } else if self.old_cluster.borrow().is_some() {
+            Err(UnknownState::OldCluster(self.config().role))
+        } else {
+            Err(UnknownState::Missing(self.config().role))
+        }
     }
 
     /// Returns this session with access to the control state.
@@ -101,8 +112,15 @@ impl ClusterSession {
     pub(crate) fn change_state(&self, change: impl FnOnce(&mut Arc<ControlState>)) {
         self.state.send_modify(|state| {
             change(state);
-            self.is_known.store(state.settings.is_some(), Ordering::Release);
+            if state.settings.is_some() && state.level >= ClusterLevel::LAST_RELEASE {
+                self.is_known.store(true, Ordering::Release);
+            }
         });
+    }
+
+    /// Gives out the present copy, and wakes those that wait for it.
+    pub(crate) fn mark_known(&self) {
+        self.state.send_modify(|_| self.is_known.store(true, Ordering::Release));
     }
 }
 
@@ -191,24 +209,23 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
-    use crate::membership::tests::create_session;
-
-    fn bootstrap(session: &ClusterSession) {
-        session.change_state(|state| Arc::make_mut(state).settings = Some(Arc::default()));
-    }
+    use crate::membership::tests::{bootstrap, create_session};
 
     #[tokio::test]
-    async fn nothing_gets_the_state_before_it_has_settings() {
+    async fn nothing_gets_the_state_before_it_has_settings_and_its_level() {
         let session = create_session();
         let version = WhenKnown::new(Arc::clone(&session), |session| session.state().version);
         let mut waiting = Box::pin(version.get());
         // A control group may have entries before its cluster is bootstrapped.
         session.change_state(|state| Arc::make_mut(state).version = 7);
+        assert!(session.try_known().is_err());
+        // A new cluster is bootstrapped before its level is raised.
+        bootstrap(&session, ClusterLevel::FIRST);
         assert!(session.try_known().is_err() && session.known_state().is_err());
         assert!(version.try_get().is_err());
         assert_eq!(waiting.as_mut().now_or_never(), None);
 
-        bootstrap(&session);
+        bootstrap(&session, ClusterLevel::NEWEST);
         assert_eq!(*waiting.await, 7);
         session.change_state(|state| Arc::make_mut(state).version = 8);
         assert_eq!(version.try_get().ok(), Some(&7), "it is built once");
@@ -227,7 +244,7 @@ mod tests {
             if stops_first {
                 shutdown.cancel();
             } else {
-                bootstrap(&session);
+                bootstrap(&session, ClusterLevel::NEWEST);
             }
             let Ok(()) = waiting.await;
             assert_eq!(has_started, !stops_first);

@@ -4,7 +4,7 @@
 //! 1. [`ClusterSession::new`] knows only the seeds (addresses of ingesters).
 //! 2. [`ClusterSession::run`] joins through the control leader, renews the membership, and follows the stream of commands,
 //!    so that [`KnownSession::state`] is a complete copy of the control state that lags by one network trip.
-//!    [`ClusterSession::known`] waits for the first copy; before that, there is no state to read.
+//!    [`ClusterSession::known`] waits for the first copy from a cluster in which this release works; before that, there is no state to read.
 //! 3. [`ClusterSession::membership`] is `None` as soon as the membership may have expired, or the copy has been behind for
 //!    as long: the process then stops acting, before the cluster gives its rights to another one.
 //! 4. On shutdown it leaves the cluster; the membership of a killed process expires.
@@ -29,6 +29,7 @@ mod loss_log;
 mod membership;
 mod metrics;
 mod notifications;
+mod old_cluster;
 mod paths;
 mod pins;
 mod replica_survey;
@@ -53,6 +54,7 @@ pub use loss_log::LossLog;
 pub use membership::{ClusterSession, LiveMembership, SessionConfig};
 pub use metrics::SessionMetrics;
 pub use notifications::{KnownAlerts, NOTIFIER_LEASE};
+pub use old_cluster::{check_releases, knows_all_releases};
 pub use paths::{PeerPath, PeerPaths};
 pub use pins::VersionPin;
 pub use proto::timers;

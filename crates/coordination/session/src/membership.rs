@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use alertmanager_state::CommandResult;
 use alerts::{Alarm, AlertCommand};
-use cluster::{ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole};
+use cluster::{ControlCommand, ControlResponse, ControlState, MemberRelease, MemberRole, OldCluster};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use model::{Epoch, ErrorKind, NodeId};
@@ -107,6 +107,8 @@ pub struct ClusterSession {
     pub(crate) state: watch::Sender<Arc<ControlState>>,
     /// Whether `state` is known. It needs no lock, so a condition that is given the state may ask for the membership.
     pub(crate) is_known: AtomicBool,
+    /// Why this release does not work in the cluster, as the control leader last reported it.
+    pub(crate) old_cluster: watch::Sender<Option<OldCluster>>,
     pub(crate) freshness: StateFreshness,
     /// The address of the ingester from which the copy comes.
     pub(crate) source: watch::Sender<Option<String>>,
@@ -136,6 +138,7 @@ impl ClusterSession {
             client,
             state,
             is_known: AtomicBool::new(false),
+            old_cluster: watch::Sender::default(),
             freshness: StateFreshness::default(),
             source: watch::Sender::default(),
             held: Mutex::new(None),
@@ -160,6 +163,7 @@ impl ClusterSession {
         let result = tokio::select! {
             result = self.keep_membership() => result,
             unreadable = follow(&self) => Err(unreadable),
+            never = self.check_cluster() => match never {},
             never = self.paths().run(&self) => match never {},
             () = shutdown.cancelled() => Ok(()),
         };
@@ -318,7 +322,7 @@ impl ClusterSession {
         self.client.propose(&state, command).await
     }
 
-    /// Proposes a command of the alert state. The cluster must have [`cluster::ClusterLevel::ALERT_STATE`].
+    /// Proposes a command of the alert state.
     ///
     /// # Errors
     /// As [`ControlClient::propose`].
@@ -450,7 +454,7 @@ impl ClusterSession {
             // A later heartbeat has overtaken this one, or the process is leaving.
             _ => return,
         }
-        self.shared_settings.note_agreed(response.agreed);
+        self.shared_settings.note_agreed(response.agreed.unwrap_or_default());
         self.oldest_of_all.store(response.oldest_version, Ordering::Relaxed);
         if let Some(causes) = self.all_causes.lock().as_mut() {
             *causes = response.causes;
@@ -473,6 +477,8 @@ impl ClusterSession {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use cluster::ClusterLevel;
+
     use super::*;
 
     pub(crate) fn create_session() -> Arc<ClusterSession> {
@@ -491,6 +497,14 @@ pub(crate) mod tests {
         ClusterSession::new(config, Connector::default())
     }
 
+    pub(crate) fn bootstrap(session: &ClusterSession, level: ClusterLevel) {
+        session.change_state(|state| {
+            let state = Arc::make_mut(state);
+            state.settings = Some(Arc::default());
+            state.level = level;
+        });
+    }
+
     #[test]
     fn a_member_may_not_act_before_it_knows_the_state() {
         let session = create_session();
@@ -499,7 +513,7 @@ pub(crate) mod tests {
         let lease = Duration::from_secs(3600);
         *session.held.lock() = Some(HeldMembership { membership, joined_at: now, renewed_at: now, lease });
         assert_eq!(session.membership(), None);
-        session.change_state(|state| Arc::make_mut(state).settings = Some(Arc::default()));
+        bootstrap(&session, ClusterLevel::NEWEST);
         assert_eq!(session.membership(), Some(membership));
     }
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use cluster::{ClusterLevel, ControlState, MemberRole, rendezvous};
+use cluster::{ControlState, MemberRole, rendezvous};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use model::{ErrorKind, NodeId};
@@ -193,9 +193,6 @@ impl PeerPaths {
 
     /// Returns the relays to probe: the present one first, then others in an order that differs between members.
     fn candidates(&self, peer: &str, state: &ControlState, session: &ClusterSession) -> Vec<String> {
-        if state.level < ClusterLevel::RELAYS {
-            return Vec::new();
-        }
         let own = session.config();
         let live = state.live(MemberRole::Ingester).map(|member| member.node);
         let preferred = rendezvous::preference(own.name.as_bytes(), live);

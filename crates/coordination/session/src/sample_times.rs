@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterLevel, ControlState};
+use cluster::ControlState;
 use model::{LabelSet, Matcher, ShardId, TimeRange, TimestampMs};
 use proto::connect::{Channel, RESERVED_MESSAGE_BYTES_MAX, reserving};
 use proto::convert::matchers_to_wire;
@@ -43,7 +43,7 @@ pub struct SampleTimesError {
 
 impl KnownSession {
     /// Returns the series that satisfy a selector and were left open: their newest sample is in the range and is no staleness marker. Each
-    /// has its last two times at most. Finds nothing below cluster level 5.
+    /// has its last two times at most.
     ///
     /// # Errors
     /// If a shard does not answer, or `memory` has no room for its response.
@@ -57,7 +57,7 @@ impl KnownSession {
         self.ask_times(all_shards(&self.state()), request, memory).await
     }
 
-    /// Returns the series that satisfy a selector and whose last sample in the range is no staleness marker. Finds nothing below cluster level 5.
+    /// Returns the series that satisfy a selector and whose last sample in the range is no staleness marker.
     ///
     /// # Errors
     /// If a shard does not answer, or `memory` has no room for its response.
@@ -72,8 +72,7 @@ impl KnownSession {
         Ok(found.into_iter().map(|series| series.labels).collect())
     }
 
-    /// Returns the last times in a range of the series with these stored labels, ascending, since its last staleness marker. Finds nothing
-    /// below cluster level 5.
+    /// Returns the last times in a range of the series with these stored labels, ascending, since its last staleness marker.
     ///
     /// # Errors
     /// If its shard does not answer.
@@ -104,9 +103,6 @@ impl KnownSession {
         memory: &Arc<MemoryPool>,
     ) -> Result<Vec<SeriesTimes>, SampleTimesError> {
         let mut found = Vec::new();
-        if self.state().level < ClusterLevel::SAMPLE_TIMES {
-            return Ok(found);
-        }
         for shard in shards {
             let response = self.ask_shard(shard, &request, memory).await;
             for series in response.map_err(|reason| SampleTimesError { shard, reason })?.series {

@@ -178,12 +178,8 @@ impl SharedSettings {
         own.iter().map(|(name, digest)| SettingDigest { name: (*name).to_owned(), digest: *digest }).collect()
     }
 
-    /// Notes the control leader's response. A leader before 0.7.0 compares nothing, so each ingester then has its own numbers.
-    pub fn note_agreed(&self, response: Option<AgreedSettings>) {
-        let settings = match response {
-            Some(response) => response.settings,
-            None => self.to_wire().into_iter().filter(|setting| is_number(&setting.name)).collect(),
-        };
+    /// Notes the control leader's response.
+    pub fn note_agreed(&self, AgreedSettings { settings }: AgreedSettings) {
         self.known.send_modify(|known| {
             known.is_answered = true;
             // Numbers are stored nowhere else, and must stay while no value has a majority.
@@ -219,12 +215,10 @@ mod tests {
         let settings = shared.to_wire();
         shared.report_number(Shards, 30);
         assert_eq!(known(), (None, false));
-        shared.note_agreed(Some(AgreedSettings { settings }));
+        shared.note_agreed(AgreedSettings { settings });
         assert_eq!(known(), (Some(3), true));
-        shared.note_agreed(Some(AgreedSettings::default()));
+        shared.note_agreed(AgreedSettings::default());
         assert_eq!(known(), (Some(3), false));
         assert_eq!(shared.list_unapplied(), ["norn.cluster.shards"]);
-        shared.note_agreed(None);
-        assert_eq!(known(), (Some(30), false), "the leader is of an earlier release");
     }
 }

@@ -67,7 +67,7 @@ impl StateStream {
         .await
     }
 
-    /// Asks for [`ControlState::summary`] after each change. An earlier release sends a snapshot and commands instead.
+    /// Asks for [`ControlState::summary`] after each change.
     pub(crate) async fn from_summaries(
         channel: Channel,
         silence_max: Duration,
@@ -96,8 +96,7 @@ impl StateStream {
         })
     }
 
-    /// Returns whether the ingester had not been up to date for a while when it sent the last snapshot. Releases before 0.8.0 never
-    /// say so.
+    /// Returns whether the ingester had not been up to date for a while when it sent the last snapshot.
     pub fn is_snapshot_stale(&self) -> bool {
         self.is_snapshot_stale
     }

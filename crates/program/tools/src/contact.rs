@@ -6,15 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster::room::RoomReports;
 use cluster::{ControlCommand, ControlResponse, ControlState, MemberRole};
 use discovery::Config;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use model::NodeId;
 use proto::connect::{CallCredentials, Connector};
-use proto::control::StatusRequest;
 use proto::control::control_client::ControlClient as GeneratedControlClient;
+use proto::control::{StatusRequest, StatusResponse};
 use server::fatal::FatalError;
 use server::first_contact::FirstContact;
 use server::{access, settings};
@@ -85,12 +83,24 @@ impl ClusterContact {
         Ok(Self::new(find_addresses(&cluster.addresses, &config), credentials))
     }
 
+    /// Returns the control state of a cluster in which this release can work. A command that changes the cluster must begin with it.
+    ///
+    /// # Errors
+    /// As [`Self::state_at_any_level`], or one line with the step to take if the cluster is too old.
+    pub(crate) async fn state(&self) -> Result<ControlState, FatalError> {
+        let state = self.state_at_any_level().await?;
+        state.check_level().map_err(FatalError::failed)?;
+        Ok(state)
+    }
+
     /// Returns the control state of the first ingester that answers, or of another one if that is not up to date. If none is, it
     /// warns on standard error. The first call retries for a limited time.
     ///
+    /// This is for commands that only read, and for those that an operator needs to raise the level of an old cluster.
+    ///
     /// # Errors
     /// One line that says what each of them answered.
-    pub(crate) async fn state(&self) -> Result<ControlState, FatalError> {
+    pub(crate) async fn state_at_any_level(&self) -> Result<ControlState, FatalError> {
         let copy =
             self.first_contact.call(|| self.ask_all(), |error| matches!(error, ContactError::Unreachable(_)));
         let copy = copy.await.map_err(FatalError::failed)?;
@@ -115,16 +125,22 @@ impl ClusterContact {
         responses.into_iter().flatten().flatten().map(|copy| copy.state).max_by_key(|state| state.version)
     }
 
-    /// Returns the room of the ingesters, as the control leader knows it. Empty if no leader answers, or one before 0.9.0.
-    pub(crate) async fn fetch_rooms(&self, state: &ControlState, timeout: Duration) -> RoomReports {
+    /// Returns the status of the control leader, which alone knows the members' releases and room; `None` if none answers in time.
+    pub(crate) async fn ask_leader(&self, state: &ControlState, timeout: Duration) -> Option<StatusResponse> {
+        // All voters are asked at once, since a dead machine is silent.
         let calls = state.control.known_voters().iter().map(|voter| async move {
             let channel = self.connector.channel(state.grpc_address(*voter)?).ok()?;
             let mut client = GeneratedControlClient::new(channel);
             let response = tokio::time::timeout(timeout, client.status(StatusRequest {})).await;
-            Some(response.ok()?.ok()?.into_inner().rooms)
+            Some(response.ok()?.ok()?.into_inner()).filter(|status| status.leader == voter.0)
         });
-        let reports = futures::future::join_all(calls).await.into_iter().flatten().flatten();
-        reports.map(|(node, report)| (NodeId(node), session::decode_room(&report))).collect()
+        let mut responses: FuturesUnordered<_> = calls.collect();
+        while let Some(response) = responses.next().await {
+            if response.is_some() {
+                return response;
+            }
+        }
+        None
     }
 
     async fn ask_all(&self) -> Result<StateCopy, ContactError> {
@@ -267,4 +283,36 @@ fn local_cluster(requested: &[String]) -> Option<Config> {
 
 fn listens(address: &str) -> bool {
     address.parse().is_ok_and(|address| TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use ::tests::control::{CLUSTER, CONTROL_ADDRESS, MemControl, SHORT_LEASE};
+    use cluster::{ClusterLevel, ClusterSettings, OldCluster, ShardMap};
+    use model::{Epoch, NodeId};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_below_the_minimum_level_is_refused_but_can_be_read() {
+        let contact = ClusterContact::new(vec![CONTROL_ADDRESS.to_owned()], CallCredentials::default());
+        let control = MemControl::new(&contact.connector, SHORT_LEASE);
+        let settings = ClusterSettings {
+            name: CLUSTER.to_owned(),
+            shards: 1,
+            replicas: 1,
+            ..ClusterSettings::default()
+        };
+        control.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
+        control.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![vec![NodeId(1)]]) });
+        let old = ClusterLevel(ClusterLevel::MINIMUM.0 - 1);
+        for (level, expected) in
+            [(old, Some(OldCluster::Level(old).to_string())), (ClusterLevel::MINIMUM, None)]
+        {
+            let newest_member = Epoch(u64::MAX);
+            control.apply(ControlCommand::RaiseLevel { level, release: String::new(), newest_member });
+            assert_eq!(contact.state().await.err().map(|error| error.to_string()), expected);
+            assert_eq!(contact.state_at_any_level().await.expect("it answers").level, level);
+        }
+    }
 }

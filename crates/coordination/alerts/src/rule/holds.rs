@@ -142,7 +142,7 @@ impl RuleAlerts {
 
 /// Rebuilds an alert's hold from the summary in the alert state. In doubt, it is held.
 pub(super) fn load_hold(state: &RuleAlertState, stage: &AlertStage) -> Option<Box<AlertHold>> {
-    // Below cluster level 8 the state does not say which alerts are held, so all that were firing at the last
+    // A state that was stored below cluster level 8 does not say which alerts are held, so all that were firing at the last
     // evaluation count as held.
     let fired_by_ms = state.before_gap_ms.unwrap_or(state.evaluated_ms);
     let is_held = state.evaluated_ms < state.settled_ms

@@ -36,7 +36,7 @@ fn nodes(ids: &[u64]) -> Vec<NodeId> {
 impl PlannedCluster {
     /// Bootstraps a cluster with one ingester per zone entry, and `shards` shards.
     fn new(zones: &[&str], shards: u32) -> Self {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         let settings = ClusterSettings {
             name: String::new(),
             uuid: String::new(),
@@ -174,7 +174,6 @@ impl PlannedCluster {
 
     /// Makes all splits that are due at a time, for one border. Each slot has `series` series, in the head of its owner then.
     fn grow(&mut self, rule: GrowthRule, series: u64, now_ms: i64) {
-        self.state.level = crate::ClusterLevel::NEWEST;
         let counts = [series; model::ids::SLOT_COUNT as usize];
         let due = |state: &ControlState| {
             state.shard_ids().find_map(|holder| {
@@ -504,14 +503,11 @@ fn a_cluster_with_one_replica_says_so_and_grows_when_the_ingesters_ask_for_three
     bench.join(1, "b");
     bench.join(2, "c");
     bench.run();
-    assert_eq!(bench.state.missing_redundancy(), Some(FixedReplicas(1)));
-    bench.state.level = crate::ClusterLevel::CHANGEABLE_REPLICAS;
     assert_eq!(bench.state.missing_redundancy(), Some(FewReplicas(1)));
     for member in bench.state.members.clone().into_values() {
         let wanted = crate::WantedSettings { replicas: Some(3), ..Default::default() };
         let command =
             ControlCommand::WantSettings { node: member.node, epoch: member.epoch, wanted, at_ms: None };
-        assert_eq!(command.needs().0, crate::ClusterLevel::CHANGEABLE_REPLICAS);
         assert_eq!(bench.state.apply(command), ControlResponse::Done);
     }
     assert_eq!(bench.state.missing_redundancy(), Some(Growing(2)));

@@ -3,7 +3,7 @@
 use model::{BlockId, BlockMeta, TimestampMs};
 
 use crate::tests::jobs::{block, bootstrapped, join};
-use crate::{ClusterLevel, ControlCommand, ControlResponse, ControlState, RuleSamples, StateError};
+use crate::{ControlCommand, ControlResponse, ControlState, RuleSamples, StateError};
 
 /// Golden bytes. Later releases must read them.
 const SET: &str = r#"{"change_history":{"change":{"set_selector_rules":{"rules":[{"matchers":[{"name":"a","op":"=","value":"b"}],"keep_ms":null},{"matchers":[],"keep_ms":3000}],"from_ms":90000,"fence":{"lease":"l","epoch":2}}}}}"#;
@@ -54,11 +54,10 @@ fn rewritten() -> ControlState {
 }
 
 #[test]
-fn the_commands_keep_their_bytes_and_need_level_4() {
+fn the_commands_keep_their_bytes() {
     for text in [SET, COUNT, START, CLAIM] {
         let command = ControlCommand::decode(text.as_bytes()).expect(text);
         assert_eq!(String::from_utf8_lossy(&command.encode()), text);
-        assert_eq!(command.needs().0, ClusterLevel(4), "{text}");
     }
 }
 

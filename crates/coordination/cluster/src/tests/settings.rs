@@ -20,7 +20,7 @@ fn stop(state: &mut ControlState, (node, epoch): Membership) {
 
 fn cluster_of<const N: usize>(names: [&str; N]) -> (ControlState, [Membership; N]) {
     let mut state = bootstrapped();
-    state.level = ClusterLevel::CHANGEABLE_SETTINGS;
+    state.level = ClusterLevel::NEWEST;
     let members = names.map(|name| start(&mut state, name));
     (state, members)
 }
@@ -46,7 +46,6 @@ fn report(state: &mut ControlState, (node, epoch): Membership, wanted: &WantedSe
 #[test]
 fn each_setting_follows_its_own_majority() {
     let (mut state, [a, b, c]) = cluster_of(["i", "j", "k"]);
-    state.level = ClusterLevel::SETTINGS_BY_MAJORITY;
     let mut ask = |member: Membership, label: &str, window_ms: i64| {
         let wanted = WantedSettings { out_of_order_window_ms: Some(window_ms), ..named(label) };
         let command = ControlCommand::WantSettings { node: member.0, epoch: member.1, wanted, at_ms: None };
@@ -75,6 +74,7 @@ fn a_majority_that_waited_for_the_level_has_its_way_after_the_raise() {
 #[test]
 fn below_level_9_settings_change_when_all_live_ingesters_agree_and_are_a_majority() {
     let (mut state, [a, b, c]) = cluster_of(["i", "j", "k"]);
+    state.level = ClusterLevel(8);
     assert!(report(&mut state, a, &named("eu")).external_labels.is_empty());
     assert!(report(&mut state, b, &named("eu")).external_labels.is_empty());
     assert!(report(&mut state, c, &named("us")).external_labels.is_empty());
@@ -92,17 +92,14 @@ fn below_level_9_settings_change_when_all_live_ingesters_agree_and_are_a_majorit
 }
 
 #[test]
-fn only_current_ingesters_of_a_cluster_at_level_4_have_a_say() {
+fn only_current_ingesters_have_a_say() {
     let (mut state, [ended]) = cluster_of(["i"]);
-    let current = start(&mut state, "i");
+    start(&mut state, "i");
     let querier = joined(state.apply(join("q", MemberRole::Querier, "")));
     for (node, epoch) in [ended, querier] {
         let command = ControlCommand::WantSettings { node, epoch, wanted: named("eu"), at_ms: None };
-        assert_eq!(command.needs().0, ClusterLevel(4));
         assert!(matches!(state.apply(command), ControlResponse::Refused(_)));
     }
-    state.level = ClusterLevel(3);
-    assert!(report(&mut state, current, &named("eu")).external_labels.is_empty());
 }
 
 #[test]
@@ -144,7 +141,6 @@ fn a_new_label_has_a_border_and_one_that_goes_before_it_leaves_no_trace() {
     let (mut state, [(node, epoch)]) = cluster_of(["i"]);
     let mut change = |wanted: WantedSettings, at_ms: i64| {
         let command = ControlCommand::WantSettings { node, epoch, wanted, at_ms: Some(TimestampMs(at_ms)) };
-        assert_eq!(command.needs().0, ClusterLevel::LABEL_BORDERS);
         assert_eq!(state.apply(command), ControlResponse::Done);
         let settings = state.settings.clone().expect("founded");
         let former: Vec<&str> = settings.former_labels().iter().map(|(_, value)| value.as_str()).collect();

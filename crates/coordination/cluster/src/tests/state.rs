@@ -313,7 +313,6 @@ fn the_jobs_of_a_scraper_end_with_its_membership() {
         panic!("it joins");
     };
     let report = ControlCommand::ReportJobs { node, epoch, jobs: crate::DiscoveredJobs::new([("node", 1)]) };
-    assert_eq!(report.needs().0, crate::ClusterLevel(6));
     let text = serde_json::to_string(&report).expect("it is JSON");
     assert_eq!(state.apply(serde_json::from_str(&text).expect("a command")), ControlResponse::Done);
     let summary = ControlState::decode(&state.summary().encode()).expect("a state");

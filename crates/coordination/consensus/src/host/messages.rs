@@ -12,7 +12,6 @@ use crate::api::MessageStream;
 use crate::error::ConsensusError;
 use crate::group::RunningGroup;
 use crate::receive::PartOutcome;
-use crate::types::from_wal_vote;
 use crate::wire::votes::{TransferOrder, VoteReply, decode_vote, to_transfer_reply};
 use crate::wire::{self, SnapshotPart, SnapshotReply};
 use crate::{pipeline, rollback};
@@ -79,8 +78,7 @@ impl RaftHost {
 /// Answers a request for a vote or a pre-vote.
 async fn vote(running: &RunningGroup, kind: u32, body: &Bytes) -> Result<Bytes, ConsensusError> {
     let group = running.id;
-    let request = decode_vote(body, running.log.state().vote.map(from_wal_vote))
-        .map_err(|reason| ConsensusError::Malformed { group, kind, reason })?;
+    let request = decode_vote(body).map_err(|reason| ConsensusError::Malformed { group, kind, reason })?;
     if !running.promises.allow_vote(&running.log, request.vote.leader_id.term)
         || !running.vote_guard.allows_vote(request.last_log_id)
     {

@@ -17,8 +17,7 @@ struct VoteHead {
     vote: RaftVote,
     #[serde(with = "crate::layout")]
     last_log_id: Option<LogId>,
-    /// Whether a leader has told the candidate to take over. The rest is then a message with that leader's vote, except
-    /// from releases before 0.4.0.
+    /// Whether a leader has told the candidate to take over. The rest is then a message with that leader's vote.
     is_transfer: bool,
 }
 
@@ -71,20 +70,11 @@ pub(crate) fn encode_vote(request: &VoteRequest<TypeConfig>) -> Bytes {
     super::encode_with_rest(&head, &rest)
 }
 
-/// Decodes a request for a vote or a pre-vote. `own_vote` is the receiver's.
-pub(crate) fn decode_vote(
-    body: &Bytes,
-    own_vote: Option<RaftVote>,
-) -> Result<VoteRequest<TypeConfig>, MalformedReason> {
+/// Decodes a request for a vote or a pre-vote.
+pub(crate) fn decode_vote(body: &Bytes) -> Result<VoteRequest<TypeConfig>, MalformedReason> {
     let (VoteHead { vote, last_log_id, is_transfer }, rest) = super::decode(body)?;
-    let leadership_transfer_from = if !is_transfer {
-        None
-    } else if rest.is_empty() {
-        // A successor stands in the term after its leader's, so a late request cannot end the lease of a later leader.
-        own_vote.filter(|own| own.leader_id.term.checked_add(1) == Some(vote.leader_id.term))
-    } else {
-        Some(RaftVote::from_form(super::decode(&rest)?.0))
-    };
+    let leadership_transfer_from =
+        if is_transfer { Some(RaftVote::from_form(super::decode(&rest)?.0)) } else { None };
     Ok(VoteRequest { vote, last_log_id, leadership_transfer_from })
 }
 
@@ -166,18 +156,10 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_names_its_leader_after_the_head_that_earlier_releases_read() {
+    fn a_successor_names_its_leader_after_the_head() {
         let sent = request(Some(vote(7, 1, true)));
         let bytes = encode_vote(&sent);
         assert_eq!(bytes[..12], [8, 0, 0, 0, 8, 2, 0, 1, 7, 1, 9, 1]);
-        assert_eq!(decode_vote(&bytes, Some(vote(7, 3, true))), Ok(sent));
-    }
-
-    #[test]
-    fn a_successor_of_an_earlier_release_ends_only_the_lease_of_the_term_before() {
-        let bytes = Bytes::from_static(&[8, 0, 0, 0, 8, 2, 0, 1, 7, 1, 9, 1]);
-        let leader = Some(vote(7, 1, true));
-        assert_eq!(decode_vote(&bytes, leader), Ok(request(leader)));
-        assert_eq!(decode_vote(&bytes, Some(vote(8, 1, true))), Ok(request(None)));
+        assert_eq!(decode_vote(&bytes), Ok(sent));
     }
 }

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use cluster::{ClusterLevel, ClusterMember, ControlCommand, ControlState, MemberRole};
+use cluster::{ClusterMember, ControlCommand, ControlState, MemberRole};
 use model::Epoch;
 use parking_lot::Mutex;
 use session::NumberSetting;
@@ -53,7 +53,7 @@ impl KeyRule {
         leases: &LeaseTable,
         now: Instant,
     ) -> Option<ControlCommand> {
-        if !self.has_key || state.requires_key || state.level < ClusterLevel::CLUSTER_KEY {
+        if !self.has_key || state.requires_key {
             return None;
         }
         // An ingester that is down may come back without a key.
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn keys_are_required_once_all_members_have_sent_them_for_long_enough() {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         let settings = ClusterSettings::default();
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         let leases = LeaseTable::default();
@@ -121,12 +121,6 @@ mod tests {
         assert_eq!((rule.next(&state, &leases, now), rule.next(&state, &leases, later)), (None, None));
         hear(querier, true);
         hear(querier, false);
-        assert_eq!(rule.next(&state, &leases, later), None, "the level is too low");
-        state.apply(ControlCommand::RaiseLevel {
-            level: ClusterLevel::CLUSTER_KEY,
-            release: String::new(),
-            newest_member: Epoch(u64::MAX),
-        });
         assert_eq!(rule.next(&state, &leases, now), None, "the time begins");
         let require = rule.next(&state, &leases, later).expect("it is time");
         assert_eq!(KeyRule::new(false, WAIT).next(&state, &leases, later), None, "there is no key");

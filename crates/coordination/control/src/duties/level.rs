@@ -2,9 +2,11 @@
 //!
 //! 1. Members report with each heartbeat which level they read; [`LeaseTable`] remembers it.
 //! 2. Once all of them read a higher one, the leader waits: until then each of them can roll back to the previous release.
-//! 3. It checks that the level is not on hold. A hold is a note in the object store, because it must outlive every leader, and
-//!    because members of the first release could not read a command for it.
+//! 3. It checks that the level is not on hold. A hold is a note in the object store, because it must outlive every leader.
 //! 4. It lets no member join, checks all members once more, and proposes the new level.
+//!
+//! Below [`ClusterLevel::MINIMUM`] no member of this release works, so steps 2 and 3 are skipped. A new cluster gets the highest
+//! level that all read. An old one gets that of the last release, which can then still come back.
 //!
 //! Every ingester has a copy of the control log, so the leader waits for one that is down until it is back or forgotten.
 
@@ -43,13 +45,15 @@ pub(crate) struct LevelKeeper {
 
 /// A raise of the level that is due. No member joins until it is dropped.
 pub(crate) struct DueRaise<'a> {
+    /// The level at which it became due. The raise from another one has its own wait.
+    from: ClusterLevel,
     _guard: RwLockWriteGuard<'a, ()>,
 }
 
 impl DueRaise<'_> {
     /// Returns the command, if all members still read a higher level. `state` must be newer than this raise.
     pub(crate) fn command(&self, state: &ControlState, leases: &LeaseTable) -> Option<ControlCommand> {
-        let level = readable(state, leases).ok()?;
+        let level = next_level(state, leases).ok().filter(|_| state.level == self.from)?;
         let release = level.first_release().unwrap_or_default().to_owned();
         info!(%level, needs_release = release, "all members support a higher cluster level: raising it");
         // A refused command would stay in the log, while the level admits releases that cannot read it.
@@ -60,9 +64,11 @@ impl DueRaise<'_> {
 /// State kept for one leader's term.
 #[derive(Default)]
 struct LevelMemory {
+    /// The cluster's level, to which the rest refers; `None` before the first look.
+    level: Option<ClusterLevel>,
     /// Since when all members have read a higher level.
     readable_since: Option<Instant>,
-    /// Whether the level is raised without waiting: there is no release to go back to, or an operator asked for it.
+    /// Whether an operator has asked for the raise, so that it does not wait.
     is_urgent: bool,
     is_held: bool,
     /// When the object store was last asked whether the level is held.
@@ -86,11 +92,6 @@ impl LevelKeeper {
     /// Forgets what another leader may have changed since.
     pub(crate) fn begin_term(&self) {
         *self.memory.lock() = LevelMemory::default();
-    }
-
-    /// Notes that the cluster has no shards yet: no earlier release wrote anything that one could go back to.
-    pub(crate) fn note_new_cluster(&self) {
-        self.memory.lock().is_urgent = true;
     }
 
     /// Holds the level, or has it raised as soon as all members read a higher one.
@@ -126,21 +127,33 @@ impl LevelKeeper {
         leases: &LeaseTable,
         now: Instant,
     ) -> Option<DueRaise<'_>> {
-        if readable(state, leases).is_err() {
+        self.note_level(state.level);
+        let Ok(level) = next_level(state, leases) else {
             self.memory.lock().readable_since = None;
             return None;
-        }
-        let is_first_look = self.memory.lock().readable_since.is_none();
-        if !self.waited(self.rollback_period(state, leases), now) {
-            if is_first_look {
-                self.load_hold().await;
+        };
+        if !is_forced(state, level) {
+            let is_first_look = self.memory.lock().readable_since.is_none();
+            if !self.waited(self.rollback_period(state, leases), now) {
+                if is_first_look {
+                    self.load_hold().await;
+                }
+                return None;
             }
-            return None;
+            if !self.may_raise(now).await {
+                return None;
+            }
         }
-        if !self.may_raise(now).await {
-            return None;
+        Some(DueRaise { from: state.level, _guard: self.lock.write().await })
+    }
+
+    /// Begins the wait anew after a raise: an operator who asked for that one has not asked for the next.
+    fn note_level(&self, level: ClusterLevel) {
+        let mut memory = self.memory.lock();
+        if memory.level.replace(level).is_some_and(|known| known != level) {
+            memory.readable_since = None;
+            memory.is_urgent = false;
         }
-        Some(DueRaise { _guard: self.lock.write().await })
     }
 
     fn rollback_period(&self, state: &ControlState, leases: &LeaseTable) -> Duration {
@@ -192,9 +205,10 @@ impl LevelKeeper {
 
     /// Explains to operators why the level is not higher; empty when no member reads a higher one.
     pub(crate) fn status(&self, state: &ControlState, leases: &LeaseTable, now: Instant) -> String {
-        let level = match readable(state, leases) {
+        let level = match next_level(state, leases) {
             Err(LevelObstacle::Nothing) => return String::new(),
             Err(LevelObstacle::Members(names)) => return format!("waits for {}", list(&names)),
+            Ok(level) if is_forced(state, level) => return format!("becomes {level} now"),
             Ok(level) => level,
         };
         let memory = self.memory.lock();
@@ -209,6 +223,18 @@ impl LevelKeeper {
             minutes => format!("becomes {level} in {minutes} min"),
         }
     }
+}
+
+/// Returns whether a raise waits for nothing, since it lets the members of this release begin their work.
+fn is_forced(state: &ControlState, level: ClusterLevel) -> bool {
+    state.check_level().is_err() && level >= ClusterLevel::LAST_RELEASE
+}
+
+/// Returns the level of the next raise.
+fn next_level(state: &ControlState, leases: &LeaseTable) -> Result<ClusterLevel, LevelObstacle> {
+    let level = readable(state, leases)?;
+    let is_old = state.check_level().is_err() && !state.shard_map.shards.is_empty();
+    Ok(if is_old { level.min(ClusterLevel::LAST_RELEASE) } else { level })
 }
 
 /// Returns the level that all members read, when it is higher than the cluster's.
@@ -246,8 +272,9 @@ fn list(names: &[String]) -> String {
 mod tests {
     use std::pin::pin;
 
-    use cluster::{ClusterSettings, ControlResponse, MemberRelease};
+    use cluster::{ClusterSettings, ControlResponse, MemberRelease, ShardMap};
     use futures::{FutureExt, poll};
+    use model::NodeId;
     use object_store::memory::InMemory;
 
     use super::*;
@@ -272,6 +299,21 @@ mod tests {
             Self { state, leases: Arc::default(), keeper, now: Instant::now() }
         }
 
+        /// Returns a cluster that has its shards.
+        fn running_at(level: u32) -> Self {
+            let mut cluster = Self::new();
+            cluster.state.level = ClusterLevel(level);
+            cluster.state.shard_map = Arc::new(ShardMap::even(vec![vec![NodeId(1)]]));
+            cluster
+        }
+
+        async fn raise(&mut self) -> u32 {
+            if let Some(raise) = self.next().await {
+                assert_eq!(self.state.apply(raise), ControlResponse::Done);
+            }
+            self.state.level.0
+        }
+
         fn hear(&mut self, name: &str, role: MemberRole, level: u32) {
             let joined = self.state.apply(ControlCommand::Join {
                 name: name.to_owned(),
@@ -283,7 +325,7 @@ mod tests {
                 claimed: None,
             });
             let ControlResponse::Joined { node, epoch } = joined else { panic!("{joined:?}") };
-            let software = MemberRelease::from_wire("", level);
+            let software = MemberRelease::from_wire(ClusterLevel(level).first_release().unwrap(), level);
             assert!(self.leases.renew(node, epoch, software, OldestRead::Unknown, self.now));
         }
 
@@ -304,46 +346,45 @@ mod tests {
 
     #[tokio::test]
     async fn the_level_is_raised_once_all_members_have_read_it_for_long_enough() {
-        let mut cluster = TestMembers::new();
-        cluster.hear("i0", MemberRole::Ingester, 0);
-        cluster.hear("q0", MemberRole::Querier, 0);
+        let mut cluster = TestMembers::running_at(10);
+        cluster.hear("i0", MemberRole::Ingester, 10);
+        cluster.hear("q0", MemberRole::Querier, 10);
         assert_eq!((cluster.next().await, cluster.status().as_str()), (None, ""), "nobody reads more");
-        cluster.hear("i0", MemberRole::Ingester, 1);
-        assert_eq!((cluster.next().await, cluster.status().as_str()), (None, "waits for q0 (norn 0.1.0)"));
-        cluster.hear("q0", MemberRole::Querier, 1);
-        assert_eq!((cluster.next().await, cluster.status().as_str()), (None, "becomes 1 in 60 min"));
+        cluster.hear("i0", MemberRole::Ingester, 11);
+        assert_eq!((cluster.next().await, cluster.status().as_str()), (None, "waits for q0 (norn 0.9.0)"));
+        cluster.hear("q0", MemberRole::Querier, 11);
+        assert_eq!((cluster.next().await, cluster.status().as_str()), (None, "becomes 11 in 60 min"));
         cluster.now += WAIT;
         assert!(cluster.next().await.is_some(), "it is time");
-        cluster.hear("late", MemberRole::Scraper, 0);
-        assert_eq!((cluster.next().await, cluster.status().as_str()), (None, "waits for late (norn 0.1.0)"));
+        cluster.hear("late", MemberRole::Scraper, 10);
+        assert_eq!((cluster.next().await, cluster.status().as_str()), (None, "waits for late (norn 0.9.0)"));
         cluster.expire("late");
         assert_eq!(cluster.next().await, None, "the time begins anew");
         cluster.now += WAIT;
         let raise = cluster.next().await.expect("who left is not waited for");
         assert_eq!(cluster.state.apply(raise), ControlResponse::Done);
-        assert_eq!((cluster.state.level, cluster.status().as_str()), (ClusterLevel(1), ""));
+        assert_eq!((cluster.state.level, cluster.status().as_str()), (ClusterLevel(11), ""));
     }
 
     #[tokio::test]
     async fn an_ingester_that_is_away_is_waited_for() {
         let mut cluster = TestMembers::new();
-        cluster.keeper.note_new_cluster();
-        cluster.hear("i0", MemberRole::Ingester, 1);
-        cluster.hear("i1", MemberRole::Ingester, 1);
+        cluster.hear("i0", MemberRole::Ingester, 11);
+        cluster.hear("i1", MemberRole::Ingester, 11);
         cluster.expire("i1");
         assert_eq!((cluster.next().await, cluster.status().as_str()), (None, "waits for i1 (not heard of)"));
-        cluster.hear("i1", MemberRole::Ingester, 1);
+        cluster.hear("i1", MemberRole::Ingester, 11);
         assert!(cluster.next().await.is_some(), "nobody can go back from the first release of a cluster");
     }
 
     #[tokio::test]
     async fn a_raise_waits_for_a_join_and_checks_who_joined() {
-        for (level, is_raised) in [(0, false), (1, true)] {
-            let mut cluster = TestMembers::new();
+        for (level, is_raised) in [(10, false), (11, true)] {
+            let mut cluster = TestMembers::running_at(10);
             let keeper = cluster.keeper.clone();
-            keeper.note_new_cluster();
+            keeper.hold(false).await.expect("memory");
             let leases = cluster.leases.clone();
-            cluster.hear("i0", MemberRole::Ingester, 1);
+            cluster.hear("i0", MemberRole::Ingester, 11);
             let before = cluster.state.clone();
             let joining = keeper.begin_join().await;
             let mut due = pin!(keeper.due(&before, &leases, cluster.now));
@@ -359,28 +400,63 @@ mod tests {
     #[tokio::test]
     async fn a_raise_takes_effect_even_behind_a_join_whose_caller_gave_up() {
         let mut cluster = TestMembers::new();
-        cluster.keeper.note_new_cluster();
-        cluster.hear("i0", MemberRole::Ingester, 1);
+        cluster.hear("i0", MemberRole::Ingester, 11);
         let raise = cluster.next().await.expect("there is no release to go back to");
-        cluster.hear("late", MemberRole::Ingester, 0);
+        cluster.hear("late", MemberRole::Ingester, 10);
         assert_eq!(cluster.state.apply(raise), ControlResponse::Done);
-        assert_eq!(cluster.state.level, ClusterLevel(1));
+        assert_eq!(cluster.state.level, ClusterLevel(11));
     }
 
     #[tokio::test]
     async fn a_held_level_stays_whoever_leads() {
-        let mut cluster = TestMembers::new();
-        cluster.hear("i0", MemberRole::Ingester, 1);
+        let mut cluster = TestMembers::running_at(10);
+        cluster.hear("i0", MemberRole::Ingester, 11);
         cluster.keeper.hold(true).await.expect("memory");
         cluster.keeper.begin_term();
         assert_eq!(cluster.next().await, None);
-        assert_eq!(cluster.status(), "held: norn admin level raise makes it 1");
+        assert_eq!(cluster.status(), "held: norn admin level raise makes it 11");
         cluster.now += WAIT;
         assert_eq!(cluster.next().await, None);
-        assert_eq!(cluster.status(), "held: norn admin level raise makes it 1");
+        assert_eq!(cluster.status(), "held: norn admin level raise makes it 11");
         cluster.keeper.hold(false).await.expect("memory");
         cluster.keeper.hold(false).await.expect("again, it changes nothing");
-        assert_eq!(cluster.status(), "becomes 1 now");
+        assert_eq!(cluster.status(), "becomes 11 now");
         assert!(cluster.next().await.is_some(), "at once");
+    }
+
+    #[tokio::test]
+    async fn an_old_cluster_is_raised_at_once_but_only_as_far_as_the_last_release_reads() {
+        for is_held in [false, true] {
+            let mut cluster = TestMembers::running_at(3);
+            cluster.hear("i0", MemberRole::Ingester, 11);
+            cluster.keeper.hold(is_held).await.expect("memory");
+            assert_eq!(cluster.status(), "becomes 10 now");
+            assert_eq!([cluster.raise().await, cluster.raise().await], [10, 10], "held: {is_held}");
+            cluster.now += WAIT;
+            assert_eq!(cluster.raise().await, if is_held { 10 } else { 11 });
+        }
+    }
+
+    #[tokio::test]
+    async fn a_cluster_at_the_minimum_or_with_an_old_member_waits_as_usual() {
+        for (level, other) in [(9, 11), (8, 9)] {
+            let mut cluster = TestMembers::running_at(level);
+            cluster.hear("i0", MemberRole::Ingester, 11);
+            cluster.hear("i1", MemberRole::Ingester, other);
+            assert_eq!(cluster.raise().await, level);
+            cluster.now += WAIT;
+            assert_eq!(cluster.raise().await, other);
+        }
+    }
+
+    #[tokio::test]
+    async fn an_operators_raise_does_not_hasten_the_next_one() {
+        let mut cluster = TestMembers::running_at(9);
+        cluster.hear("i0", MemberRole::Ingester, 11);
+        cluster.hear("q0", MemberRole::Querier, 10);
+        cluster.keeper.hold(false).await.expect("memory");
+        assert_eq!([cluster.raise().await, cluster.raise().await], [10, 10]);
+        cluster.hear("q0", MemberRole::Querier, 11);
+        assert_eq!((cluster.raise().await, cluster.status().as_str()), (10, "becomes 11 in 60 min"));
     }
 }

@@ -10,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::ControlState;
 use consensus::RaftGroup;
-use proto::connect::MESSAGE_BYTES_MAX;
 use proto::control::watch_event::Event;
 use proto::control::{WatchEvent, WatchRequest};
 use proto::timers::CONTROL_KEEPALIVE;
@@ -19,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
-use tracing::{error, warn};
+use tracing::warn;
 
 use crate::ControlFeed;
 use crate::entry::PART_BYTES;
@@ -36,8 +35,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const STALENESS_MAX: Duration = Duration::from_secs(5);
 /// The pause after a summary, in which further changes gather.
 const SUMMARY_PAUSE: Duration = Duration::from_millis(50);
-/// The longest snapshot that fits into one event, beside its version.
-const WHOLE_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 32;
 
 pub(super) type WatchStream = ReceiverStream<Result<WatchEvent, Status>>;
 
@@ -52,7 +49,6 @@ pub(super) struct Watchers {
 /// One stream. Its methods return `None` when it has ended.
 struct Watcher {
     shared: Arc<Watchers>,
-    accepts_parts: bool,
     events: mpsc::Sender<Result<WatchEvent, Status>>,
 }
 
@@ -64,7 +60,7 @@ impl Watchers {
     /// Starts a task that ends with the stream, or with the process.
     pub(super) fn add(self: &Arc<Self>, request: WatchRequest) -> WatchStream {
         let (events, stream) = mpsc::channel(QUEUE_MAX);
-        let watcher = Watcher { shared: self.clone(), accepts_parts: request.accepts_parts, events };
+        let watcher = Watcher { shared: self.clone(), events };
         tokio::spawn(async move {
             let shutdown = &watcher.shared.shutdown;
             if request.wants_summaries {
@@ -137,17 +133,11 @@ impl Watcher {
 
     /// Returns the version of the snapshot.
     async fn send_snapshot(&self) -> Option<u64> {
-        let guard = self.keep_alive(self.shared.snapshots.acquire()).await?;
+        let _permit = self.keep_alive(self.shared.snapshots.acquire()).await?;
         let state = self.shared.feed.state();
         let version = state.version;
         let bytes = self.keep_alive(service::blocking(move || state.encode())).await?.ok()?;
-        if !self.accepts_parts && bytes.len() > WHOLE_BYTES_MAX {
-            let size = bytes.len();
-            drop((guard, bytes));
-            self.refuse(size).await;
-            return None;
-        }
-        let mut parts = bytes.chunks(if self.accepts_parts { PART_BYTES } else { WHOLE_BYTES_MAX });
+        let mut parts = bytes.chunks(PART_BYTES);
         while let Some(part) = parts.next() {
             // The part is copied, since a queued slice would keep the whole snapshot in memory.
             let part = Bytes::copy_from_slice(part);
@@ -159,16 +149,6 @@ impl Watcher {
         Some(version)
     }
 
-    async fn refuse(&self, size: usize) {
-        let reason = format!(
-            "the control state has {size} bytes, more than releases before 0.3.0 receive: upgrade all members and tools"
-        );
-        error!(error = reason, "cannot send the control state");
-        // Those releases ask again at once.
-        sleep(CONTROL_KEEPALIVE).await;
-        drop(self.events.send(Err(Status::out_of_range(reason))).await);
-    }
-
     /// Tells the watcher that a snapshot is coming, until `work` is done.
     async fn keep_alive<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
@@ -176,7 +156,7 @@ impl Watcher {
             if let Ok(done) = timeout(CONTROL_KEEPALIVE, &mut work).await {
                 return (!self.events.is_closed()).then_some(done);
             }
-            let event = self.accepts_parts.then(|| Event::SnapshotPart(Bytes::new()));
+            let event = Some(Event::SnapshotPart(Bytes::new()));
             // A watcher with a full queue has something to read.
             drop(self.events.try_send(Ok(WatchEvent { version: 0, event, is_stale: false })));
         }

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::{
-    ClusterLevel, ClusterSettings, ControlCommand, ControlResponse, MemberRelease, WantedSettings,
-};
+use cluster::{ClusterSettings, ControlCommand, ControlResponse, MemberRelease, WantedSettings};
 use model::{Epoch, NodeId};
 use seeded_random::{RandomNumbers, choose_seed};
 
@@ -35,10 +33,9 @@ fn limits(value: u64) -> SeriesLimits {
 
 impl VotingCluster {
     fn new() -> Self {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         state
             .apply(ControlCommand::Establish { settings: ClusterSettings::default(), ingesters: Vec::new() });
-        state.level = ClusterLevel::SETTINGS_BY_MAJORITY;
         Self { state, table: LeaseTable::new(Arc::default(), LEASE), now: Instant::now() }
     }
 
@@ -68,9 +65,9 @@ impl VotingCluster {
     }
 
     fn heartbeat(&self, member: &RunningMember) {
-        self.table.renew(member.node, member.epoch, MemberRelease::own(), OldestRead::Unsaid, self.now);
+        self.table.renew(member.node, member.epoch, MemberRelease::own(), OldestRead::Unknown, self.now);
         self.table.note_settings(member.node, member.settings.to_wire());
-        member.settings.note_agreed(Some(self.table.find_agreed(&self.state, member.role, self.now)));
+        member.settings.note_agreed(self.table.find_agreed(&self.state, member.role, self.now));
     }
 
     /// Returns whether a compactor's next heartbeat lets it put its retention in force.
@@ -217,30 +214,6 @@ fn the_first_compactor_that_returns_waits_for_the_others() {
     let short = cluster.start(MemberRole::Compactor, "short", 2);
     assert!(!cluster.may_set_retention(&short));
     cluster.now += LEASE * LEASES_UNTIL_VOTE;
-    assert!(cluster.may_set_retention(&short));
-}
-
-#[test]
-fn below_level_9_the_retention_needs_all_compactors_also_one_that_restarts() {
-    let mut cluster = VotingCluster::new();
-    cluster.state.level = ClusterLevel(8);
-    let [long, short, other] = [("long", 1), ("a", 2), ("b", 2)]
-        .map(|(name, value)| cluster.start(MemberRole::Compactor, name, value));
-    for member in [&long, &short, &other] {
-        cluster.heartbeat(member);
-    }
-    cluster.now += LEASE * 100;
-    assert!(!cluster.may_set_retention(&short));
-    assert_eq!(
-        cluster.table.describe_role(&cluster.state, MemberRole::Compactor, cluster.now),
-        ["the retention of long differs from that of a, b, and from level 9 on the majority's value holds: \
-          give them the same files and flags"]
-    );
-    cluster.stop(&long);
-    assert!(!cluster.may_set_retention(&short));
-    cluster.now += LEASE * 100;
-    assert!(!cluster.may_set_retention(&short), "it counts for as long as the cluster remembers it");
-    cluster.state.level = ClusterLevel::SETTINGS_BY_MAJORITY;
     assert!(cluster.may_set_retention(&short));
 }
 

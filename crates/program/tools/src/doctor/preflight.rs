@@ -1,6 +1,6 @@
 //! What the chart's preflight asks about the release that is about to be applied: whether it stops ingesters, and whether its pods fit a node.
 //!
-//! The chart describes that release in environment variables, because images of earlier releases ignore those and would refuse a flag.
+//! The chart describes that release in environment variables, because the image of another release ignores those that it does not know.
 //! The doctor compares it with the installed one, because Argo CD renders the chart without asking the cluster.
 
 use discovery::kubernetes::{InstalledSet, InventoryError};

@@ -1,4 +1,5 @@
 //! The check that a cluster works and survives the loss of an ingester: the running one, or else the one that the file would bootstrap.
+//! A running one must also be new enough for this release.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,10 +7,11 @@ use std::time::Duration;
 use api::{ClusterStatus, ReplicaStatus};
 use cluster::redundancy::list_names;
 use cluster::settings::REPLICAS;
-use cluster::{ControlState, GroupName, MissingRedundancy};
+use cluster::{ClusterLevel, ControlState, GroupName, MissingRedundancy};
 use config::NornConfig;
 use model::NodeId;
 use server::access;
+use session::{check_releases, knows_all_releases};
 use tokio::time::Instant;
 
 use super::Finding;
@@ -63,10 +65,29 @@ async fn check_running(
     let deadline = Instant::now() + ELECTION_WAIT;
     loop {
         let state = contact.newest_state(RESPONSE_TIMEOUT).await?;
-        let mut findings = judge(flags, &state, &querier::cluster_status(&state, &contact.connector).await);
+        let (leader, status) = tokio::join!(
+            contact.ask_leader(&state, RESPONSE_TIMEOUT),
+            querier::cluster_status(&state, &contact.connector)
+        );
+        let releases =
+            leader.as_ref().map_or_else(|| state.check_level(), |leader| check_releases(&state, leader));
+        if let Err(old) = releases {
+            return Some(vec![Finding::Refusal(old.to_string())]);
+        }
+        let mut findings = judge(flags, &state, &status);
+        // From that level on, no older release can be a member.
+        if state.level < ClusterLevel::LAST_RELEASE
+            && leader.as_ref().is_some_and(|leader| !knows_all_releases(&state, leader))
+        {
+            findings.push(Finding::failure(
+                "the control leader does not know the release of every member yet",
+                "try again in a moment",
+            ));
+        }
         let leaving = planned.map(|set| set.list_leaving(&state)).unwrap_or_default();
         if !leaving.is_empty() {
-            let rooms = contact.fetch_rooms(&state, RESPONSE_TIMEOUT).await;
+            let reports = leader.iter().flat_map(|leader| &leader.rooms);
+            let rooms = reports.map(|(node, report)| (NodeId(*node), session::decode_room(report))).collect();
             findings.push(scaling::check_removal(&state, &rooms, &leaving));
         }
         // The preflight judges the coming number of ingesters instead, in the check `zones`.

@@ -53,7 +53,7 @@ pub(super) fn check_removal(
     });
     if !state.live(MemberRole::Ingester).all(|member| rooms.contains_key(&member.node)) {
         let cause = format!(
-            "it is not known whether the replicas of {names} fit on the other ingesters, which releases before 0.9.0 do not report"
+            "it is not known whether the replicas of {names} fit on the other ingesters, since not all of them have reported their room"
         );
         return if could_stop_group { Finding::failure(cause, DRAIN_FIRST) } else { Finding::Warning(cause) };
     }
