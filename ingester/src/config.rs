@@ -87,7 +87,7 @@ impl IngesterConfig {
     pub const FORGET_AFTER: Duration = Duration::from_secs(3600);
     /// An hour: problems with a new release show by then, and only new features wait for the level.
     pub const RAISE_LEVEL_AFTER: Duration = Duration::from_secs(3600);
-    /// The series limit per shard below cluster level 4. Replicas of all releases must agree on it.
+    /// The series limit of a shard until its log sets a capacity. Stored logs were applied with it, so it cannot change.
     pub const SERIES_MAX: u64 = 2_000_000;
     /// Ten minutes, as in Prometheus's scrape and receive paths.
     pub const FUTURE_MS_MAX: i64 = 600_000;

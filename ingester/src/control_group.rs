@@ -5,3 +5,4 @@ pub(crate) mod bootstrapper;
 pub(crate) mod redundancy_watch;
 pub(crate) mod room_report;
 pub(crate) mod settings;
+pub(crate) mod supported;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use batch::{AppendBatch, BatchError, BatchOutcome};
 use bytes::Bytes;
-use cluster::{ClusterLevel, DeleteOrder};
+use cluster::DeleteOrder;
 use control::{ControlFeed, consensus_status};
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
@@ -144,6 +144,18 @@ fn decode_batch(batch: &[u8]) -> Result<AppendBatch, AppendError> {
     AppendBatch::decode(batch).map_err(|error| AppendError::failed(ErrorKind::Invalid, error.to_string()))
 }
 
+/// Checks that deltas have an origin. A writer of the last release leaves it out until it hears that the cluster has level 9. It could
+/// then repeat a delta without the origin with which it was counted, and the delta would count twice.
+fn check_delta_origins(batch: &AppendBatch) -> Result<(), AppendError> {
+    if batch.wide().iter().all(|wide| !wide.is_delta || wide.origin.is_some()) {
+        return Ok(());
+    }
+    // The writer would only repeat the same bytes, so the sender must retry.
+    Err(AppendError::NoRoom(
+        "deltas wait until all ingesters know the new cluster level: retry later".to_owned(),
+    ))
+}
+
 /// Logs that the samples of a delete could not be copied for an undo, and returns the response to the delete.
 fn report_copy_failure(shard: u32, error: &CopyError) -> Status {
     let error = service::chain(error);
@@ -240,7 +252,7 @@ impl IngestService {
             .map_err(|error| AppendError::NoRoom(format!("shard {shard}: {error}")))?;
         // A batch that cannot be decoded must not reach the log, where it would stop every replica.
         let batch = decode_batch(&bytes)?;
-        self.check_delta_origins(&batch)?;
+        check_delta_origins(&batch)?;
         // Other senders can keep late samples until there is room. A scraper has no queue on disk.
         if !request.is_scraped {
             self.late_budget.admit(&replica, &batch)?;
@@ -276,19 +288,6 @@ impl IngestService {
             return Err(AppendError::failed(ErrorKind::Conflict, text));
         }
         Ok(())
-    }
-
-    /// Checks that deltas have an origin exactly if this node's cluster level asks for one. A writer that has not heard of the raise
-    /// could otherwise repeat a delta without the origin with which it was counted, and it would count twice.
-    fn check_delta_origins(&self, batch: &AppendBatch) -> Result<(), AppendError> {
-        let Some(delta) = batch.wide().iter().find(|wide| wide.is_delta) else { return Ok(()) };
-        if delta.origin.is_some() == (self.feed.state().level >= ClusterLevel::DELTA_ORIGINS) {
-            return Ok(());
-        }
-        // The writer would only repeat the same bytes, so the sender must retry.
-        Err(AppendError::NoRoom(
-            "deltas wait until all ingesters know the new cluster level: retry later".to_owned(),
-        ))
     }
 
     /// Returns this node's replica of a shard if it leads, and otherwise the error that sends the writer elsewhere.
@@ -357,9 +356,6 @@ impl IngestService {
             bytes = outcome.encode();
             // A writer shows the first reason that concerns a series, and these are the more specific ones.
             refusals = reasons.into_iter().chain(refusals).take(LIMIT_REFUSALS_MAX).collect();
-        }
-        if self.feed.state().level < ClusterLevel::OUTCOME_DETAILS && outcome.remove_details() {
-            bytes = outcome.encode();
         }
         self.metrics.count_stored(&outcome);
         if !batch.is_joined {

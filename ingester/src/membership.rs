@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use self::peer_status::{fetch_status, replicas_at};
+use self::peer_status::fetch_status;
 use crate::health::{ClusterHealth, Fitness};
 
 /// The interval between rounds, while there is work to do and otherwise.
@@ -208,10 +208,7 @@ impl GroupMembership {
             }
             tokio::time::sleep(ROUND_BUSY).await;
         }
-        // A stopping node of release 0.1.0 confirms entries to its end, but takes no new calls.
-        let state = self.feed.state();
-        let Some(address) = state.grpc_address(node) else { return false };
-        replicas_at(&self.session, address).await.is_some()
+        true
     }
 }
 

@@ -20,7 +20,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::FollowedTenants;
-use cluster::ClusterLevel;
 use config::norn::HaPairLabels;
 use config::{OtlpConfig, RelabelRule};
 use consensus::{ConsensusError, RaftGroup};
@@ -112,7 +111,6 @@ impl PushReceivers {
         let metrics = PushMetrics::new(context.metrics());
         let reporter = Arc::new(PushReporter::new(metrics));
         let pairs = Arc::new(HaPairsPort::new(control.clone(), session.clone(), shards, config.ha_pairs));
-        let marks_owners = check_level(session.clone(), ClusterLevel::OWNER_MARKS);
         let sampler_intake = Intake::new(
             Arc::new(ReservingWriter {
                 writer: writer.clone(),
@@ -123,7 +121,6 @@ impl PushReceivers {
             pairs.clone(),
             reporter.clone(),
             config.tenants.clone(),
-            marks_owners,
         );
         sampler_intake.set_relabel_rules(ingester.norn.push_relabel.as_deref().unwrap_or_default());
         let mut intake = sampler_intake.clone();
@@ -136,11 +133,10 @@ impl PushReceivers {
         });
         if ingester.bucket.is_read_only {
             let ports = Arc::new(ReadOnlyPorts::new(groups));
-            intake = Intake::new(ports.clone(), ports.clone(), reporter, None, || false);
+            intake = Intake::new(ports.clone(), ports.clone(), reporter, None);
             groups = ports;
         }
-        let stores_deltas = check_level(session.clone(), ClusterLevel::DELTAS);
-        let otlp = OtlpReceiver::new(intake.clone(), config.otlp, stores_deltas);
+        let otlp = OtlpReceiver::new(intake.clone(), config.otlp);
         let otlp_service =
             OtlpService { receiver: otlp.clone(), pool: config.request_pool, session: session.clone() };
         let sample_interval = config.sample_interval;
@@ -189,11 +185,6 @@ impl PushReceivers {
             tenants: self.tenants.clone(),
         }
     }
-}
-
-/// Returns a check of whether the cluster is known to have a level. Until its state is known, [`startup`] lets no push in.
-fn check_level(session: Arc<ClusterSession>, level: ClusterLevel) -> impl Fn() -> bool + Send + Sync {
-    move || session.known_state().is_ok_and(|state| state.level >= level)
 }
 
 /// Returns the time, ms: the median of the voters' clocks if this node leads the control group, else the local clock.

@@ -36,6 +36,7 @@ use crate::bucket::ClusterBucket;
 use crate::control_group::bootstrapper::ClusterBootstrapper;
 use crate::control_group::redundancy_watch::RedundancyWatch;
 use crate::control_group::room_report::RoomReporter;
+use crate::control_group::supported::wait_until_supported;
 use crate::data_dir::disk_reserve::{DiskMetrics, DiskReserve};
 use crate::health::unreadable::UnreadableReplicas;
 use crate::health::{ClusterHealth, HealthMetrics, HealthWatch};
@@ -92,6 +93,8 @@ pub struct IngesterRole {
     bootstrap_id: u64,
     chunks_dir: PathBuf,
     data: Arc<Mutex<DataDir>>,
+    /// Cancelled once the cluster is new enough for this release.
+    supported: CancellationToken,
 }
 
 impl IngesterRole {
@@ -148,6 +151,7 @@ impl IngesterRole {
             shards,
             chunks_dir,
             data: Arc::new(Mutex::new(data)),
+            supported: CancellationToken::new(),
             config,
             session,
             pushes,
@@ -264,7 +268,7 @@ impl IngesterRole {
             reasons: self.metrics.stopped_replicas.clone(),
         };
         unreadable.watch("the control group".to_owned(), self.control.group.clone(), shutdown());
-        self.bucket.start(&self.context, self.shards.clone(), self.control.alerts.clone());
+        self.start_when_supported();
         let shards = ShardHost {
             node: self.node,
             context: self.context.clone(),
@@ -294,9 +298,9 @@ impl IngesterRole {
             sending_memory: storage::MemoryPool::within(u64::MAX, &self.config.memory),
             unreadable,
             unreadable_shards: BTreeMap::new(),
+            supported: self.supported.clone(),
         };
         self.start_reports();
-        self.context.spawn("pushed metrics", self.pushes.sampler().run(shutdown()));
         self.context.spawn("shard host", shards.run(shutdown()));
         self.context.spawn("metrics", self.metrics.clone().refresh(self.shards.clone(), shutdown()));
         if let Some(set) = self.config.own_set.clone() {
@@ -305,6 +309,29 @@ impl IngesterRole {
             let feed = self.control.feed.clone();
             self.context.spawn("pod watch", PodWatch { node, group, feed, set }.run(shutdown()));
         }
+    }
+
+    /// Starts the shards, and the workers that write without a membership, once the cluster is new enough.
+    fn start_when_supported(&self) {
+        // It holds readiness until the bucket has a gate of its own.
+        let gate = self.context.gate("bucket");
+        let context = self.context.clone();
+        let control = self.control.clone();
+        let session = self.session.clone();
+        let bucket = self.bucket.clone();
+        let shards = self.shards.clone();
+        let sampler = self.pushes.sampler();
+        let supported = self.supported.clone();
+        self.context.spawn("start of the shards", async move {
+            let waiting = wait_until_supported(&control.feed, &session);
+            if context.shutdown().run_until_cancelled(waiting).await.is_some() {
+                supported.cancel();
+                bucket.start(&context, shards, control.alerts.clone());
+                context.spawn("pushed metrics", sampler.run(context.shutdown()));
+                gate.open();
+            }
+            Ok::<(), IngesterError>(())
+        });
     }
 
     fn start_control(&self) {
@@ -356,14 +383,13 @@ impl IngesterRole {
         let shards = self.shards.clone();
         let health = self.health.clone();
         let receivers = self.receivers.clone();
-        let feed = self.control.feed.clone();
         let data = self.data.lock();
         LocalNode {
             has_seen_cluster: data.has_seen_cluster(),
             disk_id: data.disk_id(),
             bootstrap_id: self.bootstrap_id,
             shards: Box::new(move || {
-                shards.list().iter().map(|replica| shard_status(replica, &receivers, &feed)).collect()
+                shards.list().iter().map(|replica| shard_status(replica, &receivers)).collect()
             }),
             health: Box::new(move || health.status()),
         }
@@ -486,14 +512,14 @@ async fn open_host(
     }
 }
 
-fn shard_status(replica: &ShardReplica, receivers: &ConfiguredReceivers, feed: &ControlFeed) -> GroupStatus {
+fn shard_status(replica: &ShardReplica, receivers: &ConfiguredReceivers) -> GroupStatus {
     // First, so that the rest is at least as new as its applied index.
     let group = control::group_status(&replica.group);
     let head = replica.head().stats();
     GroupStatus {
         series: head.series,
         samples: head.samples,
-        receivers: receivers.progress(replica, feed.state().level),
+        receivers: receivers.progress(replica),
         ..group
     }
 }

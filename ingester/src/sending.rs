@@ -17,7 +17,6 @@ pub(crate) mod supervisor;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::ClusterLevel;
 use consensus::ConsensusError;
 use proto::control::{ReceiverProgress, SkippedTimes};
 use remote_write_client::DirectClient;
@@ -63,7 +62,7 @@ impl ConfiguredReceivers {
     }
 
     /// Returns how far a shard has sent to each receiver that has a position, or gets one before the next sample.
-    pub(crate) fn progress(&self, replica: &ShardReplica, level: ClusterLevel) -> Vec<ReceiverProgress> {
+    pub(crate) fn progress(&self, replica: &ShardReplica) -> Vec<ReceiverProgress> {
         let configured = self.0.borrow().clone();
         let mut progress = Vec::new();
         for (name, position) in &replica.positions().borrow().0 {
@@ -82,7 +81,7 @@ impl ConfiguredReceivers {
             });
         }
         for name in configured.unwrap_or_default().into_keys() {
-            if level >= ClusterLevel::SEND_POSITIONS && progress.iter().all(|known| known.name != name) {
+            if progress.iter().all(|known| known.name != name) {
                 progress.push(ReceiverProgress { name, ..ReceiverProgress::default() });
             }
         }
@@ -90,15 +89,11 @@ impl ConfiguredReceivers {
     }
 }
 
-/// Lets a position keep its skipped spans apart, if the cluster's level allows that. Call it before an entry that changes them.
-async fn separate_skips(
-    replica: &ShardReplica,
-    receiver: &str,
-    level: ClusterLevel,
-) -> Result<(), ConsensusError> {
+/// Lets a position keep its skipped spans apart. Call it before an entry that changes them.
+async fn separate_skips(replica: &ShardReplica, receiver: &str) -> Result<(), ConsensusError> {
     let is_separate =
         replica.positions().borrow().0.get(receiver).is_some_and(|position| position.skipped.is_separate);
-    if !is_separate && level >= ClusterLevel::SEPARATE_SKIPS {
+    if !is_separate {
         propose_change(replica, receiver, PositionChange::SeparateSkips).await?;
     }
     Ok(())

@@ -22,7 +22,6 @@ use std::io;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster::ClusterLevel;
 use consensus::{ConsensusError, RaftGroup};
 use futures::TryStreamExt;
 use model::{ErrorReason, ShardId, TimestampMs};
@@ -128,7 +127,7 @@ impl ShippingLoop<'_> {
         let label = LogLabel { log: self.log.clone() };
         loop {
             self.bucket.metrics.shipping_delay.get_or_create(&label).set(0);
-            while !self.group.is_leader() || self.bucket.feed.state().level < ClusterLevel::OWNED_BUCKET {
+            while !self.group.is_leader() {
                 self.group.ticks().next(WATCH_ROUND).await;
             }
             let progress = Mutex::new(ShippingProgress {

@@ -232,14 +232,14 @@ impl Store for StoreService {
         &self,
         request: Request<EvaluateRequest>,
     ) -> Result<Response<Self::EvaluateStream>, Status> {
-        let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels, compares_forms } =
+        let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels, .. } =
             request.into_inner();
         let former = former_labels.into_iter().map(|label| (label.name, label.value));
         let reader = reader_from_wire(scope.as_ref());
         let size = ReadSize::from_scope(scope.as_ref());
         let engine = self.engine.for_reader(reader);
         let reads = Arc::new(self.admit_reads(scope).await?);
-        let forms = Arc::new(FormReport::new(compares_forms));
+        let forms = Arc::new(FormReport::default());
         let data = HeadsOfRequest {
             forms: Arc::clone(&forms),
             heads: Arc::clone(&reads),

@@ -194,7 +194,7 @@ pub(crate) mod tests {
             out_of_order_is_set: false,
             earlier_labels: None,
         };
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         state
     }
@@ -215,7 +215,7 @@ pub(crate) mod tests {
         let mut writer = heartbeat::HeartbeatWriter::default();
         let late_heartbeat = async {
             tokio::time::sleep(interval * 2).await;
-            writer.send(&objects, &living, interval, ClusterLevel::NEWEST).await.expect("memory");
+            writer.send(&objects, &living, interval).await.expect("memory");
         };
         let (refused, ()) = tokio::join!(approve(&objects, 7), late_heartbeat);
         assert!(matches!(refused, Err(TakeoverError::Alive(_))), "{refused:?}");
@@ -231,7 +231,7 @@ pub(crate) mod tests {
         let objects = InMemory::new();
         assert!(matches!(look(&objects).await, Ok(BucketState::Nothing)));
         let put = async |version| {
-            let mut state = ControlState::default();
+            let mut state = ControlState::newest();
             state.version = version;
             objects.put(&manifest_path(version), PutPayload::from(state.encode())).await.expect("memory");
         };

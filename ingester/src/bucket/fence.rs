@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Catalogue, ClusterLevel, ControlState, MemberRole};
+use cluster::{Catalogue, ControlState, MemberRole};
 use consensus::{ConsensusError, RaftGroup};
 use model::{BlockMeta, TimestampMs};
 use object_store::path::Path;
@@ -78,7 +78,7 @@ pub enum FenceError {
 pub(crate) struct BucketStatus {
     /// Whether a check has passed since the process started.
     pub(crate) has_passed: bool,
-    /// This cluster's record at the last check that passed; `None` before level 4.
+    /// This cluster's record at the last check that passed; `None` if the bucket had none.
     pub(crate) owner: Option<BucketOwner>,
     /// Why the last check that got a response did not pass.
     pub(crate) refusal: Option<String>,
@@ -287,11 +287,7 @@ impl BucketFence {
     fn check_first_claim(&self, state: &ControlState) -> Result<(), FenceError> {
         let Some(replica) = &self.replica else { return Ok(()) };
         let may_claim = replica.group.is_leader() && (!state.has_bucket || self.is_only_ingester(state));
-        if may_claim || state.level < ClusterLevel::NOTED_BUCKET {
-            Ok(())
-        } else {
-            Err(FenceError::Unclaimed)
-        }
+        if may_claim { Ok(()) } else { Err(FenceError::Unclaimed) }
     }
 
     /// Returns `None` for a damaged manifest: refusing to write would keep it the newest.
@@ -324,7 +320,7 @@ impl BucketFence {
             Some(BucketOwner { uuid: Some(uuid), name, .. }) => {
                 Some(FenceError::Foreign { name: name.clone(), uuid: uuid.clone() })
             }
-            // Before level 4 only manifests tell whose bucket it is.
+            // A bucket from before cluster level 4 has no record, so only manifests tell whose it is.
             _ => newest.and_then(|manifest| foreign_writer(manifest, state)),
         };
         let Some(refusal) = holder else { return Ok(()) };
@@ -353,7 +349,7 @@ impl BucketFence {
         }
         let unknown = manifest.catalogue.active_beyond(&state.catalogue).next();
         let Some(unknown) = unknown else { return Ok(()) };
-        // An earlier release deletes blocks without waiting for a manifest.
+        // A full bucket, or one from before cluster level 4, may have lost the block before a manifest said so.
         match self.objects.head(&Path::from(unknown.series_object.key.as_str())).await {
             Ok(_) => Err(FenceError::OldDisks(format!("block {}", unknown.id))),
             Err(object_store::Error::NotFound { .. }) => Ok(()),
@@ -384,14 +380,13 @@ impl BucketFence {
         Ok(())
     }
 
-    /// Writes the next generation, from level 4 on.
+    /// Writes the next generation, if this is an ingester.
     async fn claim(
         &self,
         before: Option<BucketOwner>,
         state: &ControlState,
     ) -> Result<Option<BucketOwner>, FenceError> {
-        let is_due = state.level >= ClusterLevel::OWNED_BUCKET || before.is_some();
-        let Some(replica) = self.replica.as_ref().filter(|_| is_due) else { return Ok(None) };
+        let Some(replica) = &self.replica else { return Ok(None) };
         let settings = state.settings.as_ref().ok_or(FenceError::NotBootstrapped)?;
         let own = BucketOwner {
             generation: before.map_or(1, |before| before.generation + 1),

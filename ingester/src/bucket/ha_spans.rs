@@ -13,7 +13,7 @@ use model::TimestampMs;
 /// The pairs by name, as the control state has them.
 pub(crate) type HaPairs = BTreeMap<String, ElectedReplica>;
 
-/// Returns whether both have the same spans, wherever these end. A recovery by release 0.3.0 needs that of a manifest.
+/// Returns whether both have the same spans, wherever these end. A recovery relies on those of the manifest if shipped entries are damaged.
 pub(super) fn begin_alike(one: &HaPairs, other: &HaPairs) -> bool {
     starts(one).eq(starts(other))
 }

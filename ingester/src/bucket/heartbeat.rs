@@ -1,11 +1,10 @@
 //! The heartbeat, by which a takeover sees that the bucket's owner is running.
 //!
-//! A heartbeat is the owner's record with the present time. It is written under a rotating key. Below cluster level 5 it
-//! overwrites the record itself, because earlier releases look only there.
+//! A heartbeat is the owner's record with the present time. It is written under a rotating key. A cluster
+//! below level 5 wrote it into the record itself, so a reader that finds no key takes the record.
 
 use std::time::Duration;
 
-use cluster::ClusterLevel;
 use futures::TryStreamExt;
 use model::TimestampMs;
 use object_store::path::Path;
@@ -32,14 +31,10 @@ impl HeartbeatWriter {
         objects: &dyn ObjectStore,
         owner: &BucketOwner,
         interval: Duration,
-        level: ClusterLevel,
     ) -> object_store::Result<()> {
         let heartbeat_interval_ms = interval.as_millis() as u64;
         let renewed =
             BucketOwner { heartbeat_ms: TimestampMs::now(), heartbeat_interval_ms, ..owner.clone() };
-        if level < ClusterLevel::ROTATING_KEYS {
-            return renewed.write_to(objects, &owner.path()).await;
-        }
         let path = Path::from(format!("{}/{:020}.json", prefix(owner), self.key.next_number()));
         renewed.write_to(objects, &path).await.inspect_err(|_| self.key.rotate())?;
         if self.written.as_ref() != Some(&path) {
@@ -108,10 +103,7 @@ mod tests {
         let mut versions: BTreeMap<Path, u32> = BTreeMap::new();
         for number in 1..=u64::from(4 * WRITES_PER_KEY_MAX) {
             // The interval tells the heartbeats apart.
-            writer
-                .send(&objects, &owner, Duration::from_millis(number), ClusterLevel::ROTATING_KEYS)
-                .await
-                .unwrap();
+            writer.send(&objects, &owner, Duration::from_millis(number)).await.unwrap();
             assert_eq!(read_last(&objects, &owner).await.unwrap().heartbeat_interval_ms, number);
             let last = rotating_key::written_last(list(&objects, &owner).await.unwrap()).unwrap();
             *versions.entry(last.location).or_default() += 1;
@@ -126,15 +118,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn below_level_5_the_heartbeat_is_where_earlier_releases_look() {
-        let objects = InMemory::new();
-        let owner = owner(1, "own", TimestampMs(0));
-        let interval = Duration::from_secs(1);
-        HeartbeatWriter::default()
-            .send(&objects, &owner, interval, ClusterLevel::OWNED_BUCKET)
-            .await
-            .unwrap();
-        assert!(BucketOwner::read(&objects).await.unwrap().unwrap().heartbeat_ms > owner.heartbeat_ms);
-        assert_eq!(list(&objects, &owner).await.unwrap(), []);
+    async fn without_a_key_the_record_is_the_last_heartbeat() {
+        let owner = owner(1, "own", TimestampMs(7));
+        assert_eq!(read_last(&InMemory::new(), &owner).await.unwrap(), owner);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::Alarm;
-use cluster::{ClusterLevel, ControlCommand, ControlState};
+use cluster::ControlCommand;
 use parking_lot::Mutex;
 use service::ReadyGate;
 use session::ClusterSession;
@@ -68,7 +68,7 @@ impl BucketKeeper {
         let mut writer = HeartbeatWriter::default();
         let mut states = self.bucket.feed.subscribe();
         loop {
-            let ControlState { level, has_bucket, .. } = *self.bucket.feed.state();
+            let has_bucket = self.bucket.feed.state().has_bucket;
             let pause = match self.round(&mut writer, interval).await {
                 Ok(()) if !self.bucket.control.is_leader() => interval * HEARTBEATS_PER_FOLLOWER_CHECK,
                 Ok(()) => {
@@ -80,10 +80,9 @@ impl BucketKeeper {
                     interval
                 }
             };
-            // The leader claims the bucket as soon as the level allows, and the others then look for its record.
-            let claim_advanced = async {
-                states.wait_for(|state| state.level != level || state.has_bucket != has_bucket).await.is_ok()
-            };
+            // Once the leader has claimed the bucket, the others look for its record.
+            let claim_advanced =
+                async { states.wait_for(|state| state.has_bucket != has_bucket).await.is_ok() };
             tokio::select! {
                 true = claim_advanced => {}
                 () = tokio::time::sleep(pause) => {}
@@ -93,7 +92,7 @@ impl BucketKeeper {
     }
 
     async fn round(&self, writer: &mut HeartbeatWriter, interval: Duration) -> Result<(), FenceError> {
-        let ClusterBucket { objects, fence, control, feed, metrics, .. } = &self.bucket;
+        let ClusterBucket { objects, fence, control, metrics, .. } = &self.bucket;
         let statuses = fence.status();
         let status = statuses.borrow().clone();
         let is_still_owner = match status.owner.as_ref().filter(|_| status.problem().is_none()) {
@@ -110,13 +109,11 @@ impl BucketKeeper {
             owner.write_to(&**objects, &owner.path()).await?;
         }
         self.note_bucket().await;
-        Ok(writer.send(&**objects, &owner, interval, feed.state().level).await?)
+        Ok(writer.send(&**objects, &owner, interval).await?)
     }
 
     async fn note_bucket(&self) {
-        let state = self.bucket.feed.state();
-        if state.level >= ClusterLevel::NOTED_BUCKET
-            && !state.has_bucket
+        if !self.bucket.feed.state().has_bucket
             && let Err(error) = self.session.propose(&ControlCommand::NoteBucket).await
         {
             debug!(%error, "cannot note the claim of the bucket; retrying");
@@ -124,9 +121,7 @@ impl BucketKeeper {
     }
 
     fn must_send_heartbeats(&self) -> bool {
-        self.bucket.control.is_leader()
-            && self.bucket.feed.state().level >= ClusterLevel::OWNED_BUCKET
-            && self.bucket.fence.status().borrow().problem().is_none()
+        self.bucket.control.is_leader() && self.bucket.fence.status().borrow().problem().is_none()
     }
 
     fn report_failure(&self, error: String, status: &Mutex<HeartbeatStatus>) {

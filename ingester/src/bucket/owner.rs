@@ -69,7 +69,7 @@ async fn list_records(objects: &dyn ObjectStore) -> object_store::Result<Vec<Pat
 }
 
 impl BucketOwner {
-    /// Reads the highest generation; `None` before cluster level 4.
+    /// Reads the highest generation; `None` if nobody has claimed the bucket, as in one from before cluster level 4.
     ///
     /// # Errors
     /// Any error from the object store; [`object_store::Error::Generic`] when the record is damaged.

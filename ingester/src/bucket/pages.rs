@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cluster::{BlockPage, ClusterLevel, ControlState};
+use cluster::{BlockPage, ControlState};
 use futures::{StreamExt, TryStreamExt, stream};
 use model::{ErrorCause, ErrorReason};
 use object_store::path::Path;
@@ -98,7 +98,7 @@ pub(crate) async fn prepare(
     state: &Arc<ControlState>,
     newest: Option<&StoredManifest>,
 ) -> object_store::Result<PutPayload> {
-    if state.level < ClusterLevel::PAGED_MANIFESTS || state.catalogue.block_count() <= WHOLE_BLOCKS_MAX {
+    if state.catalogue.block_count() <= WHOLE_BLOCKS_MAX {
         return Ok(encode_whole(Arc::clone(state)).await);
     }
     let stored = newest.iter().flat_map(|manifest| manifest.pages.iter());

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use cluster::growth::GrowthRule;
-use cluster::{ClusterLevel, ClusterSettings, ControlCommand, SeriesLimits, WantedSettings};
+use cluster::{ClusterSettings, ControlCommand, SeriesLimits, WantedSettings};
 use model::TimestampMs;
 use session::{ClusterSession, KnownSession, NumberSetting};
 use tokio::sync::watch;
@@ -27,26 +27,18 @@ pub struct SettingsRequest {
     pub forgets_former_labels: bool,
     /// `None` keeps the window in force, and `Some(None)` asks for the default.
     pub out_of_order_window_ms: Option<Option<i64>>,
-    /// Whether the file has only Prometheus's key for the window, with less than the default.
-    pub has_ignored_window: bool,
     /// Replicas per shard.
     pub replicas: u32,
 }
 
 impl SettingsRequest {
-    /// From this level on, no member takes Prometheus's key for a window below the default. It is the first level of release 0.8.0.
-    pub const IGNORED_WINDOW_LEVEL: ClusterLevel = ClusterLevel(9);
-
     /// Completes the request with the settings in force.
-    fn complete(self, in_force: &ClusterSettings, level: ClusterLevel) -> WantedSettings {
-        // Older releases ask for that short window. While they may be members, asking for the default would be a disagreement.
-        let keeps_window = self.has_ignored_window && level < Self::IGNORED_WINDOW_LEVEL;
-        let window_ms = self.out_of_order_window_ms.filter(|_| !keeps_window);
+    fn complete(self, in_force: &ClusterSettings) -> WantedSettings {
         WantedSettings {
             external_labels: self.external_labels.unwrap_or_else(|| in_force.external_labels.clone()),
             forgets_former_labels: self.forgets_former_labels,
-            out_of_order_window_ms: window_ms.unwrap_or(in_force.given_window_ms()),
-            replicas: (level >= ClusterLevel::CHANGEABLE_REPLICAS).then_some(self.replicas),
+            out_of_order_window_ms: self.out_of_order_window_ms.unwrap_or(in_force.given_window_ms()),
+            replicas: Some(self.replicas),
         }
     }
 }
@@ -100,7 +92,7 @@ pub(crate) async fn propose_limits(
         let state = session.state();
         // A new cluster takes the limits of its first leader.
         let is_new = state.shard_map.shards.is_empty();
-        !is_new && state.level >= ClusterLevel::SERIES_LIMITS && limits.load_full() != state.series_limits
+        !is_new && limits.load_full() != state.series_limits
     };
     let follow = async {
         let session = session.wait_joined().await;
@@ -115,7 +107,6 @@ pub(crate) async fn propose_limits(
                 Ok(_) => {
                     info!(label = own.label, series = own.series, total = own.total, "series limits set")
                 }
-                // A leader before 0.8.0 always refuses, and sets the limits itself.
                 Err(error) => debug!(%error, "cannot set the series limits; retrying"),
             }
             tokio::time::sleep(REPORT_PAUSE).await;
@@ -137,9 +128,8 @@ pub(crate) async fn report(
         loop {
             let state = states.borrow_and_update().clone();
             let request = wanted.borrow_and_update().clone();
-            let own = request
-                .zip(state.settings.as_deref())
-                .map(|(request, in_force)| request.complete(in_force, state.level));
+            let own =
+                request.zip(state.settings.as_deref()).map(|(request, in_force)| request.complete(in_force));
             let node = session.config().claimed;
             let due = own.filter(|own| node.is_some_and(|node| state.awaits_settings_of(node, own)));
             let Some(own) = due else {
@@ -150,12 +140,11 @@ pub(crate) async fn report(
                 }
             };
             if let Some(member) = session.membership() {
-                let at_ms = (state.level >= ClusterLevel::LABEL_BORDERS).then(TimestampMs::now);
                 let command = ControlCommand::WantSettings {
                     node: member.node,
                     epoch: member.epoch,
                     wanted: own,
-                    at_ms,
+                    at_ms: Some(TimestampMs::now()),
                 };
                 if let Err(error) = session.propose(&command).await {
                     debug!(%error, "cannot report settings; retrying");

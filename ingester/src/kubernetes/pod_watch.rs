@@ -170,7 +170,7 @@ mod tests {
 
     /// Pods `a`, `b` and `c`, each with an ingester and a querier.
     fn state() -> ControlState {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         let settings = ClusterSettings::default();
         state.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
         for name in ["a", "b", "c"] {

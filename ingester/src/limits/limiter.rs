@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::ClusterLevel;
 use consensus::ConsensusError;
 use control::ControlFeed;
 use tokio_util::sync::CancellationToken;
@@ -36,12 +35,7 @@ pub(crate) async fn run(
 
 /// Writes the shard's limits into its log, unless they are in force there already.
 async fn commit_changed_limits(replica: &ShardReplica, feed: &ControlFeed) -> Result<(), ConsensusError> {
-    let state = feed.state();
-    // A replica of an older release would stop at the entry.
-    if state.level < ClusterLevel::SERIES_LIMITS {
-        return Ok(());
-    }
-    let limits = state.shard_limits(replica.shard);
+    let limits = feed.state().shard_limits(replica.shard);
     if limits == *replica.limits() {
         return Ok(());
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::Alarm;
-use cluster::{ClusterLevel, ControlCommand};
+use cluster::ControlCommand;
 use consensus::NodeTicks;
 use control::ControlFeed;
 use session::ClusterSession;
@@ -63,7 +63,7 @@ impl HeadsMemory {
         let label_bytes = self.shards.list().iter().map(|replica| replica.label_bytes()).max().unwrap_or(0);
         let full = is_full(bytes, self.bytes_max, member.heads_full)
             || is_full(label_bytes, HEAD_LABEL_BYTES_MAX, member.heads_full);
-        if full == member.heads_full || state.level < ClusterLevel::SERIES_LIMITS {
+        if full == member.heads_full {
             return;
         }
         let report = ControlCommand::ReportHeads { node: membership.node, epoch: membership.epoch, full };

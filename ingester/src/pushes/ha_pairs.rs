@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use cluster::{ClusterLevel, ControlCommand, ControlResponse, ElectedReplica, HaReport};
+use cluster::{ControlCommand, ControlResponse, ElectedReplica, HaReport};
 use config::norn::HaPairLabels;
 use consensus::RaftGroup;
 use intake::{HaSender, HaVerdict};
@@ -68,36 +68,20 @@ impl PairElections {
     }
 
     /// Returns the state of a pair, if a report would not change it.
-    fn unchanged_election(
-        &self,
-        pair: &str,
-        report: &HaReport,
-        level: ClusterLevel,
-    ) -> Option<ElectedReplica> {
-        self.known(pair).filter(|known| {
-            if level >= ClusterLevel::HA_PAIR_SPANS {
-                known.after(report).is_none()
-            } else {
-                known.stands(&report.replica, report.at_ms)
-            }
-        })
+    fn unchanged_election(&self, pair: &str, report: &HaReport) -> Option<ElectedReplica> {
+        self.known(pair).filter(|known| known.after(report).is_none())
     }
 
     /// Returns the state of a pair with a report, which is proposed if it changes anything.
-    async fn elect(
-        &self,
-        pair: &str,
-        report: &HaReport,
-        level: ClusterLevel,
-    ) -> Result<ElectedReplica, StorageError> {
-        if let Some(elected) = self.unchanged_election(pair, report, level) {
+    async fn elect(&self, pair: &str, report: &HaReport) -> Result<ElectedReplica, StorageError> {
+        if let Some(elected) = self.unchanged_election(pair, report) {
             return Ok(elected);
         }
         // A refused command would still be an entry in the log, for each request of each surplus pair.
         let room = self.session.state().check_room_for_pair(pair, report.at_ms);
         room.map_err(|failure| StorageError::new(ErrorKind::Invalid, failure.to_string()))?;
         let _guard = self.asking.lock().await;
-        match self.record(pair, report, level).await {
+        match self.record(pair, report).await {
             Ok(ControlResponse::HaPair(elected)) => Ok(elected),
             Ok(other) => {
                 let message = format!("unexpected response to an HA pair election: {other:?}");
@@ -119,45 +103,23 @@ impl PairElections {
     }
 
     /// Proposes what was stored without the control group, so that no standby claims that time, and then the report.
-    async fn record(
-        &self,
-        pair: &str,
-        report: &HaReport,
-        level: ClusterLevel,
-    ) -> Result<ControlResponse, SessionError> {
+    async fn record(&self, pair: &str, report: &HaReport) -> Result<ControlResponse, SessionError> {
         let unrecorded = self.unrecorded.lock().get(pair).cloned();
         if let Some(earlier) = unrecorded {
-            self.propose(pair, &earlier, level).await?;
+            self.propose(pair, &earlier).await?;
             self.unrecorded.lock().remove(pair);
         }
-        match self.unchanged_election(pair, report, level) {
+        match self.unchanged_election(pair, report) {
             Some(elected) => Ok(ControlResponse::HaPair(elected)),
-            None => self.propose(pair, report, level).await,
+            None => self.propose(pair, report).await,
         }
     }
 
-    /// Proposes a report, and remembers the response. It is a [`ControlResponse::HaPair`] at every level.
-    async fn propose(
-        &self,
-        name: &str,
-        report: &HaReport,
-        level: ClusterLevel,
-    ) -> Result<ControlResponse, SessionError> {
-        let pair = name.to_owned();
-        let command = if level >= ClusterLevel::HA_PAIR_SPANS {
-            ControlCommand::HearSamples { pair, report: report.clone() }
-        } else {
-            ControlCommand::HearReplica { pair, replica: report.replica.clone(), at_ms: report.at_ms }
-        };
+    /// Proposes a report, and remembers the response.
+    async fn propose(&self, name: &str, report: &HaReport) -> Result<ControlResponse, SessionError> {
+        let command = ControlCommand::HearSamples { pair: name.to_owned(), report: report.clone() };
         let elected = match self.session.propose(&command).await? {
             ControlResponse::HaPair(elected) => elected,
-            ControlResponse::Elected { replica } if replica == report.replica => {
-                ElectedReplica::new(&replica, report.at_ms)
-            }
-            // This answer does not say when the other replica was heard, so it is not remembered.
-            ControlResponse::Elected { replica } => {
-                return Ok(ControlResponse::HaPair(ElectedReplica::new(&replica, report.at_ms)));
-            }
             other => return Ok(other),
         };
         let state = self.session.state();
@@ -213,14 +175,8 @@ impl intake::HaPairs for HaPairsPort {
     ) -> Result<HaVerdict, StorageError> {
         let elections = self.elections.try_get()?;
         let HaSender { pair, replica } = sender;
-        let level = elections.session.state().level;
-        // Ingesters that named a pair differently could elect different replicas, and each drop what the other expects.
         let prefix = pair.prefix();
-        let pair = if level >= ClusterLevel::HA_PAIR_NAMES {
-            pair.to_string()
-        } else {
-            format!("{prefix}{}", pair.cluster())
-        };
+        let pair = pair.to_string();
         if times.is_empty() {
             let elected = elections.known(&pair).map_or_else(|| replica.to_owned(), |known| known.replica);
             return Ok(HaVerdict { elected, ..HaVerdict::default() });
@@ -238,7 +194,7 @@ impl intake::HaPairs for HaPairsPort {
         }
         let report =
             HaReport { replica: replica.to_owned(), at_ms, oldest_ms: times.start, newest_ms: times.end };
-        let state = elections.elect(&pair, &report, level).await?;
+        let state = elections.elect(&pair, &report).await?;
         let stored = state.times_of(replica);
         let mut unmatched = None;
         if state.replica != replica

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::{FollowedTenants, Tenants};
-use cluster::ClusterLevel;
 use consensus::RaftGroup;
 use control::ControlFeed;
 use intake::{Intake, Protocol, PushRefusal, PushVerdict, RefusalReason};
@@ -121,8 +120,7 @@ impl PushedGroupSampler {
     }
 
     fn metadata(&self, groups: &[Arc<PushedGroup>]) -> Vec<MetricMetadata> {
-        let tenants = self.tenants.as_ref().filter(|_| self.feed.state().level >= ClusterLevel::OWNER_MARKS);
-        let tenants = tenants.map(|tenants| Arc::clone(&tenants.borrow()));
+        let tenants = self.tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
         let mut metadata = Vec::new();
         for group in groups {
             let owner = tenants.as_deref().and_then(|tenants| owning_value(group, tenants));

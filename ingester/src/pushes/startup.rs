@@ -1,7 +1,7 @@
 //! Refuses pushes until a starting ingester knows its cluster.
 //!
-//! Until then its control state has level 0. The writer's own refusal comes too late: by then a push has erased the spans of its HA pair,
-//! and if the state arrives meanwhile, it is stored without its deltas and the mark of its tenant.
+//! Until then its control state may be that of an early log entry, or of an old directory whose level is not raised yet. The writer's own
+//! refusal comes too late: by then a push has changed the spans of its HA pair.
 
 use std::sync::Arc;
 
@@ -9,15 +9,16 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
+use cluster::ClusterLevel;
 use model::ErrorKind;
 use route_table::RouteTable;
 use session::ClusterSession;
 use storage::StorageError;
 
-/// Returns an error unless the control state has the cluster's level.
+/// Returns an error unless the control state has placed shards, and a level at which this release works.
 pub(super) fn check_started(session: &ClusterSession) -> Result<(), StorageError> {
-    // A new cluster places its shards only after it has raised its level.
     if let Ok(state) = session.known_state()
+        && state.level >= ClusterLevel::MINIMUM
         && state.shard_map.shards.values().any(|shard| !shard.replicas.is_empty())
     {
         return Ok(());

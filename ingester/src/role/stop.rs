@@ -53,6 +53,20 @@ impl IngesterRole {
         if !has_seen_cluster && self.control.feed.state().settings.is_none() {
             return;
         }
+        // In a cluster that is too old this node runs no shard, and its stop is the cure.
+        if self.session.watch_old_cluster().borrow().is_none() {
+            self.wait_for_others().await;
+        }
+        self.ship_led_logs(has_other_voters).await;
+        let led: Vec<RaftGroup> = self.groups().into_iter().filter(RaftGroup::is_leader).collect();
+        let gone = led.iter().map(|group| self.hand_over_one(group));
+        if tokio::time::timeout(HAND_OVER_TIMEOUT, join_all(gone)).await.is_err() {
+            info!("leadership transfer timed out; the other replicas will hold an election");
+        }
+    }
+
+    /// Waits until others have taken over this node's replicas, or can do without them, as its way of stopping demands.
+    async fn wait_for_others(&self) {
         let after_stop = match &self.config.own_set {
             None => None,
             Some(set) => match set.after_stop().await {
@@ -72,12 +86,6 @@ impl IngesterRole {
         } else if after_stop == Some(AfterStop::Returns) {
             self.wait_until_spared().await;
         }
-        self.ship_led_logs(has_other_voters).await;
-        let led: Vec<RaftGroup> = self.groups().into_iter().filter(RaftGroup::is_leader).collect();
-        let gone = led.iter().map(|group| self.hand_over_one(group));
-        if tokio::time::timeout(HAND_OVER_TIMEOUT, join_all(gone)).await.is_err() {
-            info!("leadership transfer timed out; the other replicas will hold an election");
-        }
     }
 
     /// Ships the last logs, stops all groups and closes the log. Call it after the workers have stopped.
@@ -87,6 +95,9 @@ impl IngesterRole {
     }
 
     async fn ship_led_logs(&self, is_due: fn(&RaftGroup) -> bool) {
+        if !self.supported.is_cancelled() {
+            return;
+        }
         let mut shards = self.shards.list();
         shards.retain(|replica| replica.group.is_leader() && is_due(&replica.group));
         let control = &self.control.group;

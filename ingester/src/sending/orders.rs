@@ -38,11 +38,6 @@ impl SendingService {
         let SpanRequest { shard, receiver, start_ms, end_ms } = request;
         let change = to_change(TimestampMs(start_ms), TimestampMs(end_ms));
         let replica = self.shards.get(ShardId(shard)).ok_or_else(|| not_leader(None))?;
-        let level = self.feed.state().level;
-        let needed = change.needs();
-        if level < needed {
-            return Err(status(ErrorKind::Unavailable, format!("this needs cluster level {needed}")));
-        }
         let refusal = |error| consensus_status(&error, |node| self.addresses.get(node));
         // A shard that has had no sample since the receiver was configured has no position yet.
         prepare_entry(&replica, &self.feed, &self.receivers).await.map_err(refusal)?;
@@ -59,7 +54,7 @@ impl SendingService {
             );
             return Err(status(ErrorKind::LimitExceeded, text));
         }
-        separate_skips(&replica, &receiver, level).await.map_err(refusal)?;
+        separate_skips(&replica, &receiver).await.map_err(refusal)?;
         let index = propose_change(&replica, &receiver, change).await.map_err(refusal)?;
         let [start, end] = [start_ms, end_ms].map(TimestampMs).map(format_time);
         info!(shard, remote = receiver, order, start, end, "an operator has changed what is sent");

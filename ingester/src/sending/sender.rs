@@ -217,8 +217,7 @@ impl ReceiverSender {
             if let Some(SkippedSpan { times, reason }) = &skipped {
                 self.shard.metrics.skipped_spans.get_or_create(&self.label).inc();
                 warn!(shard = %replica.shard, remote, start = format_time(times.start), end = format_time(times.end), reason, "stored samples skipped in remote write");
-                let level = self.shard.feed.state().level;
-                separate_skips(replica, remote, level).await?;
+                separate_skips(replica, remote).await?;
             }
             let skipped = skipped.map(|span| (span.times.start, span.times.end));
             propose_change(replica, remote, PositionChange::Advance { round: round.index, next_ms, skipped })
@@ -235,9 +234,8 @@ impl ReceiverSender {
         if self.read_position(|position| Some(position.expects_counts_from(url))) == Some(true) {
             self.client.expect_counts();
         }
-        let level = self.shard.feed.state().level;
         if self.client.expects_counts()
-            && let Some(change) = self.read_position(|position| position.plan_counts_entry(url, level))
+            && let Some(change) = self.read_position(|position| position.plan_counts_entry(url))
         {
             propose_change(&self.shard.replica, &self.label.remote_name, change).await?;
         }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use alerts::Alarm;
 use block::RangeReader;
-use cluster::ClusterLevel;
 use control::ControlFeed;
 use futures::future::join_all;
 use model::time::format_duration_ms;
@@ -87,7 +86,7 @@ impl ShardSending {
                 continue;
             }
             self.update_senders(&mut senders);
-            let progress = self.receivers.progress(&self.replica, self.feed.state().level);
+            let progress = self.receivers.progress(&self.replica);
             self.show_progress(&progress, shown);
             alarm.report(self.find_problem(&progress, &senders));
             for removed in progress.iter().filter(|progress| progress.is_removed) {
@@ -147,12 +146,6 @@ impl ShardSending {
     }
 
     fn find_problem(&self, all: &[ReceiverProgress], senders: &RunningSenders) -> Option<String> {
-        let needed = ClusterLevel::SEND_POSITIONS;
-        if !senders.is_empty() && self.feed.state().level < needed {
-            return Some(format!(
-                "from_storage needs cluster level {needed}: until then, scraped and recorded samples are sent from memory, and pushed ones need norn admin resend afterwards"
-            ));
-        }
         let mut problems = Vec::new();
         for progress in all {
             let sender = senders.get(&progress.name).map(|pair| &pair.new);

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use block::{IndexVersion, LastTestWrite, SeriesEncoding};
-use cluster::ClusterLevel;
+use block::LastTestWrite;
 use head::HeadStats;
 use storage::{MemoryAccount, PriorityReservation};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -21,15 +20,6 @@ const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Estimates the most memory that building the block of a head takes.
 pub(crate) fn estimate_bytes(head: &HeadStats) -> u64 {
     block::build_memory_bytes(head.series, head.labels, head.label_bytes)
-}
-
-/// Returns how the blocks of heads are encoded at a cluster level.
-pub(crate) fn choose_encoding(level: ClusterLevel) -> SeriesEncoding {
-    SeriesEncoding::for_cut(if level >= ClusterLevel::INDEX_LISTS {
-        IndexVersion::SortedList
-    } else {
-        IndexVersion::Fst
-    })
 }
 
 /// The permits of a node's cutters to build a block.

@@ -2,23 +2,19 @@
 
 use batch::{BaseSamples, PACKED_BYTES};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use cluster::{ClusterLevel, FormatError, ShardLimits};
+use cluster::ShardLimits;
 use model::{ShardId, TimestampMs};
 
 use super::positions::PositionChange;
 
 /// The version of the encoding; the first byte of each entry.
 const FORMAT: u8 = 1;
-/// The version of an append whose batches are compressed.
+/// The version of an append whose batches are compressed. Only stored logs of cluster levels 1 and 2 have it.
 const FORMAT_COMPRESSED: u8 = 2;
 /// The version of an append whose batches are packed, then compressed.
 const FORMAT_PACKED: u8 = 3;
-/// The cluster level that reads [`FORMAT_COMPRESSED`].
-const LEVEL_COMPRESSED: ClusterLevel = ClusterLevel(1);
 /// The maximum uncompressed size of an entry's batches: more than one shard's queue holds.
 const RAW_BYTES_MAX: usize = 64 << 20;
-/// Every entry crosses the network to each follower and is written to each disk; the leader compresses it once.
-const ZSTD_LEVEL: i32 = 1;
 /// The maximum number of batches per entry.
 pub(crate) const BATCHES_MAX: usize = 4096;
 
@@ -37,8 +33,6 @@ const KIND_REMOVE_DELETED: u8 = 11;
 const KIND_REMOVE_METADATA: u8 = 12;
 const KIND_POSITION: u8 = 13;
 
-/// Version, kind and end of a drop; what it keeps may follow.
-const DROP_BYTES: usize = 10;
 /// Version, kind and clock of an append; what follows may be compressed.
 const APPEND_HEAD_BYTES: usize = 10;
 
@@ -140,15 +134,13 @@ pub(crate) enum ShardCommand {
     },
 }
 
-/// Why a log entry cannot be decoded.
+/// A log entry that cannot be decoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum CommandError {
-    #[error(transparent)]
-    NeedsHigherLevel(#[from] FormatError),
-    #[error(
-        "a shard command that this release does not know (it begins with {start:?}): start the release that wrote it"
-    )]
-    Unknown { start: Vec<u8> },
+#[error(
+    "a shard command that this release does not know (it begins with {start:?}): start the release that wrote it"
+)]
+pub(crate) struct UnknownCommand {
+    start: Vec<u8>,
 }
 
 impl ShardCommand {
@@ -221,22 +213,17 @@ impl ShardCommand {
         out.freeze()
     }
 
-    /// Encodes an entry for a cluster of this level: as small as all of its members can read it. `head` is the leader's.
-    pub(crate) fn encode_at(&self, level: ClusterLevel, head: &dyn BaseSamples) -> Bytes {
+    /// Encodes an entry, and packs an append if that makes it smaller. `head` is the leader's.
+    pub(crate) fn encode_packed(&self, head: &dyn BaseSamples) -> Bytes {
         let Self::Append { stamp_ms, ref batches, newest } = *self else { return self.encode() };
         let size_bytes: usize = batches.iter().map(Bytes::len).sum();
-        if level < LEVEL_COMPRESSED || !PACKED_BYTES.contains(&size_bytes) {
+        if !PACKED_BYTES.contains(&size_bytes) {
             return self.encode();
         }
-        let smaller = if level < ClusterLevel::PACKED_APPENDS {
-            let plain = self.encode();
-            let (front, body) = plain.split_at(APPEND_HEAD_BYTES);
-            [&[FORMAT_COMPRESSED], &front[1..], &compress(body)].concat().into()
-        } else {
-            let packed = batch::pack_entry(batches, head);
-            Self::PackedAppend { stamp_ms, unpacked_bytes: size_bytes as u32, newest, packed }.encode()
-        };
-        if smaller.len() < size_bytes { smaller } else { self.encode() }
+        let packed = batch::pack_entry(batches, head);
+        let entry =
+            Self::PackedAppend { stamp_ms, unpacked_bytes: size_bytes as u32, newest, packed }.encode();
+        if entry.len() < size_bytes { entry } else { self.encode() }
     }
 
     /// Returns the size that an entry had before it was compressed, without reading it.
@@ -254,46 +241,18 @@ impl ShardCommand {
         Some(TimestampMs(i64::from_le_bytes(*stamp)))
     }
 
-    /// Decodes an entry as a member that reads up to `level` would.
+    /// Decodes an entry of any version.
     ///
     /// # Errors
     /// When a newer release wrote it, or the bytes are damaged.
-    pub(crate) fn decode(bytes: &[u8], level: ClusterLevel) -> Result<Self, CommandError> {
-        let check = |needed, what| level.check_reads(needed, "", what);
-        if bytes.get(1) == Some(&KIND_LIMIT) {
-            check(ClusterLevel::SERIES_LIMITS, "a limit of series")?;
-        }
-        if matches!(bytes.get(1), Some(&(KIND_LATE_WINDOW | KIND_LATE_HEAD))) {
-            check(ClusterLevel::LATE_SAMPLES, "an entry about late samples")?;
-        }
-        if bytes.get(1) == Some(&KIND_STRICT_RULES) {
-            check(ClusterLevel::STRICT_APPENDS, "the strict rules of appends")?;
-        }
-        if bytes.get(1) == Some(&KIND_REMOVE_DELETED) {
-            check(ClusterLevel::DELETED_SERIES_REMOVAL, "a removal of deleted series")?;
-        }
-        if bytes.get(1) == Some(&KIND_REMOVE_METADATA) {
-            check(ClusterLevel::METADATA_EXPIRY, "a removal of metadata")?;
-        }
-        if bytes.get(1) == Some(&KIND_DROP) && bytes.len() > DROP_BYTES {
-            check(ClusterLevel::KEPT_SAMPLES, "a drop that keeps samples")?;
-        }
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, UnknownCommand> {
         let known = match bytes.first() {
             Some(&FORMAT) => Self::decode_plain(Bytes::copy_from_slice(bytes)),
-            Some(&FORMAT_COMPRESSED) => {
-                check(LEVEL_COMPRESSED, "a compressed append")?;
-                as_plain(bytes).and_then(Self::decode_plain)
-            }
-            Some(&FORMAT_PACKED) => {
-                check(ClusterLevel::PACKED_APPENDS, "a packed append")?;
-                Self::decode_packed(bytes)
-            }
+            Some(&FORMAT_COMPRESSED) => as_plain(bytes).and_then(Self::decode_plain),
+            Some(&FORMAT_PACKED) => Self::decode_packed(bytes),
             _ => None,
         };
-        if let Some(Self::Position { change, .. }) = &known {
-            check(change.needs(), "the position of a receiver")?;
-        }
-        known.ok_or_else(|| CommandError::Unknown { start: bytes[..bytes.len().min(2)].to_vec() })
+        known.ok_or_else(|| UnknownCommand { start: bytes[..bytes.len().min(2)].to_vec() })
     }
 
     fn decode_packed(bytes: &[u8]) -> Option<Self> {
@@ -358,13 +317,7 @@ fn put_kind_and_time(out: &mut BytesMut, kind: u8, time_ms: i64) {
     out.put_i64_le(time_ms);
 }
 
-/// Returns the length of some bytes, followed by their zstd frame.
-fn compress(bytes: &[u8]) -> Bytes {
-    let frame = zstd::bulk::compress(bytes, ZSTD_LEVEL).expect("memory takes whatever zstd writes");
-    [&(bytes.len() as u32).to_le_bytes()[..], &frame].concat().into()
-}
-
-/// Reads what [`compress`] wrote; `None` when it is damaged or too long.
+/// Reads a length and the zstd frame of that many bytes; `None` when it is damaged or too long.
 fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
     let (length, frame) = bytes.split_first_chunk::<4>()?;
     let length = Some(u32::from_le_bytes(*length) as usize).filter(|length| *length <= RAW_BYTES_MAX)?;

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use alerts::Alarm;
 use block::BlockError;
-use cluster::{ClusterLevel, ClusterSettings, ControlCommand};
+use cluster::{ClusterSettings, ControlCommand};
 use model::{BlockId, BlockRange, ShardId, TimeRange, TimestampMs};
 use object_store::ObjectStore;
 use service::Backoff;
@@ -255,9 +255,6 @@ impl WindowCutter {
 
     /// Proposes the removal of the metadata that no writer has sent for its lifetime.
     async fn expire_metadata(&self) -> Result<(), StepError> {
-        if self.session.state().level < ClusterLevel::METADATA_EXPIRY {
-            return Ok(());
-        }
         let stamp_ms = self.replica.group.now_ms().await?;
         let mut fingerprints =
             self.replica.head().find_unsent_metadata(stamp_ms.saturating_sub(batch::METADATA_LIFETIME_MS));
@@ -276,7 +273,6 @@ impl WindowCutter {
     /// Proposes the removal of deleted series when memory is short. Otherwise they leave with their window.
     async fn maybe_remove_deleted(&self) -> Result<(), StepError> {
         if self.room.pressure(&self.replica) < HeadsPressure::Near
-            || self.session.state().level < ClusterLevel::DELETED_SERIES_REMOVAL
             || self.replica.head().deleted_percent() < DELETED_PERCENT_MIN
         {
             return Ok(());
@@ -307,7 +303,7 @@ impl WindowCutter {
         let known_ms = gap.as_ref().map_or(bound_ms, |gap| gap.range.end);
         let mut cut = self.plan_cut(known_ms, last_ms, now_ms, quiet);
         // A known gap only saves searches. Samples may have arrived in it, so no cut relies on it.
-        if cut.is_some() && self.session.state().level >= ClusterLevel::SKIPPED_WINDOWS {
+        if cut.is_some() {
             let first_ms = self.skip_empty_windows(TimeRange::new(bound_ms, last_ms)).await;
             let pause = Duration::from_millis(self.settings.block_duration_ms as u64 / GAP_SEARCHES);
             *gap = Some(KnownGap {
@@ -401,7 +397,7 @@ impl WindowCutter {
         }
         progress.schedule_drop(end_ms, self.publish_grace);
         // Not for every window, since apply goes through all series for each drop.
-        if self.session.state().level >= ClusterLevel::KEPT_SAMPLES && self.is_next_over(end_ms).await? {
+        if self.is_next_over(end_ms).await? {
             let unfreeze = ShardCommand::Drop { end_ms, keep_from_ms: TimestampMs::MIN };
             self.replica.group.propose(unfreeze.encode()).await?;
         }
@@ -419,13 +415,12 @@ impl WindowCutter {
 
     /// Returns the time from which a published window stays in the head.
     fn keep_from_ms(&self, end_ms: TimestampMs) -> TimestampMs {
-        let is_read = self.session.state().level >= ClusterLevel::KEPT_SAMPLES;
         // Nothing stays if there are no later samples, or memory or disk space is short.
         let goes_on = self.replica.head().stats().max_ms >= Some(end_ms);
         let is_short = self.room.pressure(&self.replica) >= HeadsPressure::Near || self.are_disks_full();
         // An early cut must free its series even if another shard has relieved the node meanwhile.
         let is_early = BlockRange::window_of(end_ms, self.settings.block_duration_ms).start < end_ms;
-        if is_read && goes_on && !is_short && !is_early {
+        if goes_on && !is_short && !is_early {
             end_ms.saturating_sub(self.settings.kept_after_publishing_ms())
         } else {
             end_ms

@@ -119,9 +119,7 @@ impl DeleteCopy<'_> {
         let source = Arc::clone(&self.sources[index].0);
         let spool_dir = copier.spool_dir.clone();
         let mut copied = std::mem::take(&mut self.sources[index].1);
-        let encoding = super::builds::choose_encoding(copier.read_state()?.level);
-        let build =
-            move || source.build(&spec, &mut copied, &spool_dir, encoding).map(|built| (built, copied));
+        let build = move || source.build(&spec, &mut copied, &spool_dir).map(|built| (built, copied));
         let built =
             service::blocking(build).await.expect("building a block does not panic and is not cancelled");
         let (built, copied) = built?;
@@ -179,7 +177,6 @@ impl CopySource {
         spec: &BlockSpec,
         copied: &mut SampleCounts,
         spool_dir: &std::path::Path,
-        encoding: block::SeriesEncoding,
     ) -> Result<MergedBlock, CopyError> {
         let of_order = session::labels_of_delete(&self.order);
         let external = of_order.unwrap_or_else(|| ExternalLabels::new(&spec.external_labels));
@@ -199,7 +196,7 @@ impl CopySource {
         let series = matched.map_while(|series| series.map_err(|error| damage = Some(error)).ok());
         let series = series.filter(is_selected).filter(has_more);
         let series = series.map(|HeadSeries { labels, chunks }| BlockSeries { labels, chunks });
-        let built = block::build_in_files(spec, series, spool_dir, encoding)?;
+        let built = block::build_in_files(spec, series, spool_dir)?;
         damage.map_or(Ok(built), |error| Err(error.into()))
     }
 }

@@ -140,6 +140,8 @@ pub(crate) struct ShardHost {
     /// Shards whose replica here did not start, since a newer release wrote it or apply panicked. Dropping a guard stops the reports about its
     /// shard.
     pub(crate) unreadable_shards: BTreeMap<ShardId, DropGuard>,
+    /// Cancelled once the cluster is new enough for this release. No replica starts before.
+    pub(crate) supported: CancellationToken,
 }
 
 impl ShardHost {
@@ -163,6 +165,15 @@ impl ShardHost {
         loop {
             let state = states.borrow_and_update().clone();
             self.addresses.update(state.members.values().map(|m| (m.node, m.grpc_address.clone())));
+            if !self.supported.is_cancelled() {
+                // The control group needs the addresses meanwhile.
+                tokio::select! {
+                    () = shutdown.cancelled() => return Ok(()),
+                    () = self.supported.cancelled() => {}
+                    Ok(()) = states.changed() => {}
+                }
+                continue;
+            }
             let outcome = match self.start_missing(&state).await {
                 Err(crate::IngesterError::Recovery(error)) => Err(service::chain(&error)),
                 started => Ok(started?),
@@ -255,9 +266,8 @@ impl ShardHost {
             exemplars_max: settings.exemplars_max.div_ceil(settings.shards.max(1)),
         };
         let external = ExternalLabels::new(settings.bootstrap_labels());
-        let level = self.session.config().software.level;
         let (machine, shared) =
-            ShardMachine::new(config, level, settings.block_duration_ms, self.chunks_dir.clone(), external);
+            ShardMachine::new(config, settings.block_duration_ms, self.chunks_dir.clone(), external);
         let machine = SkippingMachine {
             machine: InstallingMachine { machine, shared: shared.clone(), installs: self.installs.clone() },
             shard,

@@ -18,7 +18,7 @@ use super::outcomes::{encode_misplaced, encode_outcomes};
 use arc_swap::ArcSwap;
 use batch::{AppendBatch, BatchError, BatchOutcome};
 use bytes::Bytes;
-use cluster::{ClusterLevel, ShardLimits};
+use cluster::ShardLimits;
 use consensus::{ApplyError, FrozenState, SnapshotFiles, StateMachine};
 use head::{ChunkSchedule, Head, HeadConfig, HeadLimits};
 use model::{BlockRange, ShardId, TimestampMs};
@@ -77,8 +77,6 @@ pub(crate) struct SharedState {
 /// Applies a shard's log.
 pub(crate) struct ShardMachine {
     config: HeadConfig,
-    /// The highest level that this member reads.
-    level: ClusterLevel,
     /// The directory of the head's sealed chunks; a snapshot links the files that it needs.
     chunks_dir: PathBuf,
     block_duration_ms: i64,
@@ -91,7 +89,6 @@ pub(crate) struct ShardMachine {
 impl ShardMachine {
     pub(crate) fn new(
         config: HeadConfig,
-        level: ClusterLevel,
         block_duration_ms: i64,
         chunks_dir: PathBuf,
         external: ExternalLabels,
@@ -115,7 +112,6 @@ impl ShardMachine {
         });
         let machine = Self {
             config,
-            level,
             chunks_dir,
             block_duration_ms,
             shared: shared.clone(),
@@ -141,19 +137,6 @@ impl ShardMachine {
                 "a batch that this release does not know ({error}): start the release that wrote it"
             ))
         })?;
-        if batches.iter().any(AppendBatch::is_reservation) {
-            let readable = self.level.check_reads(ClusterLevel::RESERVATIONS, "", "a reservation of series");
-            readable.map_err(|error| ApplyError(error.to_string()))?;
-        }
-        if batches.iter().flat_map(AppendBatch::wide).any(|wide| wide.origin.is_some()) {
-            let readable = self.level.check_reads(ClusterLevel::DELTA_ORIGINS, "", "a delta with an origin");
-            readable.map_err(|error| ApplyError(error.to_string()))?;
-        }
-        if batches.iter().flat_map(AppendBatch::wide).any(|wide| wide.is_from_zero) {
-            let readable =
-                self.level.check_reads(ClusterLevel::START_ZEROS, "", "a zero at a start timestamp");
-            readable.map_err(|error| ApplyError(error.to_string()))?;
-        }
         let head = self.shared.head.load();
         let has_receivers = !self.shared.positions.borrow().0.is_empty();
         if has_receivers {
@@ -312,8 +295,7 @@ fn head_limits(shard_limits: &ShardLimits) -> HeadLimits {
 
 impl StateMachine for ShardMachine {
     fn apply(&mut self, index: u64, entry: &[u8]) -> Result<Bytes, ApplyError> {
-        let command =
-            ShardCommand::decode(entry, self.level).map_err(|error| ApplyError(error.to_string()))?;
+        let command = ShardCommand::decode(entry).map_err(|error| ApplyError(error.to_string()))?;
         // A read may see a part of this entry from now on, and must report its index.
         self.shared.begun_index.store(index, Ordering::Release);
         let response = match command {
@@ -323,7 +305,7 @@ impl StateMachine for ShardMachine {
             }
             ShardCommand::PackedAppend { stamp_ms, newest, packed, .. } => {
                 let batches = batch::unpack_entry(&packed, BATCHES_MAX, &**self.shared.head.load());
-                // Where chunks end shows in the ranges of deletes, so only entries that 0.1.0 never applies may move them.
+                // Where chunks end shows in the ranges of deletes, so plain entries keep the even schedule with which stored logs were applied.
                 self.apply_append(stamp_ms, batches, newest, ChunkSchedule::Staggered)?
             }
             ShardCommand::HandOver { from_ms, to } => {

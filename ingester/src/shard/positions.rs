@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use cluster::ClusterLevel;
 use head::StoredSample;
 use model::{TimeRange, TimeRanges, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -51,7 +50,7 @@ pub(crate) enum PositionChange {
     Resend(TimestampMs, TimestampMs),
     /// Gives up the samples between two times that are due now.
     Skip(TimestampMs, TimestampMs),
-    /// The receiver has reported how many samples it has written. Written only at cluster level 8, which cannot name the URL.
+    /// The receiver has reported how many samples it has written. Only stored logs of cluster level 8 have it, which names no URL.
     ExpectCounts,
     /// This URL has reported such counts.
     ExpectCountsFrom(UrlHash),
@@ -59,18 +58,6 @@ pub(crate) enum PositionChange {
     SeparateSkips,
     /// Accepts the loss of what was skipped between two times, so that it is no longer reported.
     Acknowledge(TimestampMs, TimestampMs),
-}
-
-impl PositionChange {
-    /// Returns the cluster level that reads it.
-    pub(crate) fn needs(self) -> ClusterLevel {
-        match self {
-            Self::Add | Self::Remove | Self::Begin | Self::Advance { .. } => ClusterLevel::SEND_POSITIONS,
-            Self::Resend(..) | Self::Skip(..) | Self::ExpectCounts => ClusterLevel::SEND_ORDERS,
-            Self::SeparateSkips | Self::Acknowledge(..) => ClusterLevel::SEPARATE_SKIPS,
-            Self::ExpectCountsFrom(_) => ClusterLevel::COUNTS_BY_URL,
-        }
-    }
 }
 
 /// Samples that are being sent. Cheap to clone.

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use super::outcomes::{decode_misplaced, decode_outcomes};
 use batch::{BatchOutcome, KnownRefs};
 use bytes::Bytes;
-use cluster::ClusterLevel;
 use consensus::{AppliedCommand, ConsensusError};
 use control::ControlFeed;
 use futures::StreamExt;
@@ -91,20 +90,16 @@ pub(crate) async fn prepare_entry(
     feed: &ControlFeed,
     receivers: &ConfiguredReceivers,
 ) -> Result<TimestampMs, ConsensusError> {
-    let state = feed.state();
-    let settings = state.settings.as_ref().filter(|_| state.level >= ClusterLevel::LATE_SAMPLES);
-    if let Some(window_ms) = settings.map(|settings| settings.late_window_ms())
-        && replica.late().window_ms != Some(window_ms)
-    {
-        replica.group.propose(ShardCommand::LateWindow { window_ms }.encode()).await?;
+    if let Some(window_ms) = feed.state().settings.as_ref().map(|settings| settings.late_window_ms()) {
+        if replica.late().window_ms != Some(window_ms) {
+            replica.group.propose(ShardCommand::LateWindow { window_ms }.encode()).await?;
+        }
+        // After the late window: the snapshot format of the strict rules includes it.
+        if !replica.head().is_strict() {
+            replica.group.propose(ShardCommand::StrictRules.encode()).await?;
+        }
     }
-    // After the late window: the snapshot format of the strict rules includes it.
-    if settings.is_some() && state.level >= ClusterLevel::STRICT_APPENDS && !replica.head().is_strict() {
-        replica.group.propose(ShardCommand::StrictRules.encode()).await?;
-    }
-    if state.level >= ClusterLevel::SEND_POSITIONS {
-        receivers.add_positions(replica).await?;
-    }
+    receivers.add_positions(replica).await?;
     replica.group.now_ms().await
 }
 
@@ -212,7 +207,7 @@ impl PendingProposal {
         // The entry names the oldest shard map among its writers, so that apply checks for every split that one of them missed.
         let newest = self.submissions.iter().map(|submission| submission.newest).min().unwrap_or(ShardId(0));
         let entry = ShardCommand::Append { stamp_ms, batches, newest };
-        let entry = entry.encode_at(self.feed.state().level, &*self.replica.head());
+        let entry = entry.encode_packed(&*self.replica.head());
         self.replica.group.propose(entry).await
     }
 

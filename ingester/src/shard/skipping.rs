@@ -11,7 +11,6 @@ use std::io::{self, Read, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use bytes::Bytes;
-use cluster::ClusterLevel;
 use config::norn::LogEntryKey;
 use consensus::{ApplyError, FrozenState, SnapshotFiles, StateMachine};
 use model::ShardId;
@@ -90,7 +89,7 @@ fn describe(command: &[u8]) -> String {
         let bytes = ShardCommand::uncompressed_bytes(command);
         return format!("{bytes} bytes of samples that arrived at Unix time {}", stamp_ms.0 / 1000);
     }
-    match ShardCommand::decode(command, ClusterLevel::NEWEST) {
+    match ShardCommand::decode(command) {
         Ok(ShardCommand::Delete { order, .. }) => {
             format!("the delete {:.300}", String::from_utf8_lossy(&order))
         }

@@ -1,13 +1,11 @@
 //! Ships the alert state and the notifiers' state, with silences and the notification log, and reads them back.
 //!
-//! They are small, so each round in which they changed overwrites one object with all of them. From cluster level 5 on, its
-//! key rotates.
+//! They are small, so each round in which they changed overwrites one object with all of them. Its key rotates.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster::ClusterLevel;
 use control::AlertFeed;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore};
@@ -35,6 +33,7 @@ struct AlertsShipper {
     cleaned_for: Option<Path>,
 }
 
+/// Also knows `<uuid>.state`, the one key of a cluster at level 4.
 fn is_shipped_by(object: &ObjectMeta, uuid: &str) -> bool {
     let rest = object.location.filename().and_then(|name| name.strip_prefix(uuid));
     rest.is_some_and(|rest| rest.starts_with(['.', '_']) && rest.ends_with(".state"))
@@ -119,12 +118,7 @@ impl AlertsShipper {
 
     /// Writes the states, and returns their key.
     async fn upload(&mut self, uuid: &str, states: AlertStates) -> Result<Path, ShippingError> {
-        let name = if self.bucket.feed.state().level >= ClusterLevel::ROTATING_KEYS {
-            format!("{uuid}_{:020}", self.key.next_number())
-        } else {
-            uuid.to_owned()
-        };
-        let path = Path::from(format!("{LOGS}/{ALERTS}/{name}.state"));
+        let path = Path::from(format!("{LOGS}/{ALERTS}/{uuid}_{:020}.state", self.key.next_number()));
         let written = states.clone();
         let directory = self.bucket.spool_dir.clone();
         let file = blocking(move || encoding::write_alerts(written, &directory)).await?;

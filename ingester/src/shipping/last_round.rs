@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::ClusterLevel;
 use control::AlertFeed;
 use futures::future::join_all;
 use tracing::{info, warn};
@@ -24,9 +23,7 @@ pub(crate) async fn ship(
     shards: &[Arc<ShardReplica>],
     alerts: Option<Arc<AlertFeed>>,
 ) {
-    let is_shipping = !bucket.config.is_read_only
-        && bucket.shipping_interval().is_some()
-        && bucket.feed.state().level >= ClusterLevel::OWNED_BUCKET;
+    let is_shipping = !bucket.config.is_read_only && bucket.shipping_interval().is_some();
     if !is_shipping || (shards.is_empty() && alerts.is_none()) {
         return;
     }

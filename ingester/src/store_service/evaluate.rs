@@ -118,7 +118,7 @@ impl SeriesSelector for HeadsOfRequest {
         let may_have_former =
             !self.external.former().is_empty() && form.as_ref().is_some_and(|form| !form.is_canonical());
         if let Some(form) = form {
-            self.forms.add(request, form)?;
+            self.forms.add(request, form);
         }
         let attached = if may_have_former { (*self.external).clone() } else { ExternalLabels::default() };
         let unchecked = self.external.unchecked(&request.matchers);

@@ -150,7 +150,7 @@ impl ReadAdmission {
             // This includes a leader that is cut off: another may have been elected, and have accepted samples since.
             Err(refusal) => (How::Stale, acceptable_staleness(&replica, &scope).ok_or(refusal)?),
         };
-        // Releases before 0.4.0 name no shard.
+        // A reader that names no shard does not ask about splits.
         let newest = Some(ShardId(scope.newest_shard)).filter(|newest| newest.0 != 0);
         Ok(HeadRead {
             unknown_split: newest.and_then(|newest| replica.unknown_split(newest)),

@@ -106,8 +106,7 @@ impl BatchBuilder {
         self.widen(0, start_ms, None, histogram);
     }
 
-    /// Like [`BatchBuilder::widen_last`], for a sample that is the change since `start_ms`. Needs cluster level 4, and an origin
-    /// needs level 9.
+    /// Like [`BatchBuilder::widen_last`], for a sample that is the change since `start_ms`.
     ///
     /// # Panics
     /// Like [`BatchBuilder::widen_last`].
@@ -120,7 +119,7 @@ impl BatchBuilder {
         self.widen(WIDE_DELTA, start_ms, origin, histogram);
     }
 
-    /// Like [`BatchBuilder::widen_last`], and asks for a zero at `start_ms`: see [`WideSample::is_from_zero`]. Needs cluster level 9.
+    /// Like [`BatchBuilder::widen_last`], and asks for a zero at `start_ms`: see [`WideSample::is_from_zero`].
     ///
     /// # Panics
     /// Like [`BatchBuilder::widen_last`].
@@ -251,7 +250,7 @@ impl BatchBuilder {
         self.finish_as(version)
     }
 
-    /// Returns the bytes of a reservation of the declared series. Needs cluster level 5.
+    /// Returns the bytes of a reservation of the declared series.
     ///
     /// # Panics
     /// When the batch has samples or exemplars.

@@ -7,9 +7,9 @@ use model::varint::{ByteCursor, push_signed, push_unsigned};
 use crate::BatchError;
 
 const VERSION: u8 = 2;
-/// The version of an outcome with skipped markers, which only shards at cluster level 5 have.
+/// The version of an outcome with skipped markers.
 const VERSION_MARKERS: u8 = 3;
-/// The version of an outcome with repeated deltas, dropped exemplars or further refusals, which only writers of cluster level 9 get.
+/// The version of an outcome with repeated deltas, dropped exemplars or further refusals.
 const VERSION_DETAILS: u8 = 4;
 
 /// Why a sample was refused permanently.
@@ -137,18 +137,6 @@ impl BatchOutcome {
         }
     }
 
-    /// Removes what writers below cluster level 9 cannot read; returns whether there was any.
-    pub fn remove_details(&mut self) -> bool {
-        let had_details = self.has_details();
-        self.dropped_exemplars = 0;
-        self.further_refusals.clear();
-        had_details
-    }
-
-    fn has_details(&self) -> bool {
-        self.dropped_exemplars > 0 || !self.further_refusals.is_empty()
-    }
-
     /// Returns how many samples were refused permanently: sending them again cannot help.
     pub fn refused(&self) -> u64 {
         self.conflicting + self.out_of_order + self.too_old + self.too_new + self.over_limit
@@ -169,7 +157,7 @@ impl BatchOutcome {
     /// Returns the bytes that [`BatchOutcome::decode`] reads; `docs/formats/batch.md`.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(32 + self.declared_refs.len() * 3 + self.unknown_samples.len() * 2);
-        if self.repeated_deltas > 0 || self.has_details() {
+        if self.repeated_deltas > 0 || self.dropped_exemplars > 0 || !self.further_refusals.is_empty() {
             out.push(VERSION_DETAILS);
             push_unsigned(&mut out, self.skipped_markers);
             push_unsigned(&mut out, self.repeated_deltas);

@@ -1,6 +1,6 @@
 //! Marks metadata and exemplars with their owner, so that a head keeps those of tenants apart.
 //!
-//! A mark is part of a text that batches and snapshots have anyway. Writers set it from cluster level 5 on, and it never leaves the
+//! A mark is part of a text that batches and snapshots have anyway. Writers set it, and it never leaves the
 //! cluster. The bytes are specified in `docs/formats/batch.md`.
 
 use model::{Exemplar, MetricMetadata};

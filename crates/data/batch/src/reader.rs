@@ -84,9 +84,9 @@ pub struct WideSample {
     pub histogram: Option<Arc<FloatHistogram>>,
     /// Whether the value is the change since `start_ms`, to be added to the series' total.
     pub is_delta: bool,
-    /// Only a delta has one, and only from cluster level 9 on.
+    /// Only a delta has one. Those in stored logs from before cluster level 9 have none.
     pub origin: Option<DeltaOrigin>,
-    /// Whether the series gets a zero at `start_ms`, if that is after all its samples. From cluster level 9 on, and never for a delta.
+    /// Whether the series gets a zero at `start_ms`, if that is after all its samples. Never for a delta.
     pub is_from_zero: bool,
 }
 

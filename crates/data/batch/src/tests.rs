@@ -328,7 +328,8 @@ fn golden_bytes() {
     assert_eq!(outcome.refused(), 2);
     outcome.dropped_exemplars = 7;
     assert_eq!(hex(&outcome.encode()), "040000070104060501000001010003010e00010202060c030400");
-    assert!(outcome.remove_details());
+    outcome.dropped_exemplars = 0;
+    outcome.further_refusals.clear();
     assert_eq!(hex(&outcome.encode()), "020501000001010003010e00010202060c030400");
     outcome.repeated_deltas = 1;
     assert_eq!(hex(&outcome.encode()), "04000100000501000001010003010e00010202060c030400");

@@ -9,11 +9,11 @@ use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use parking_lot::{RwLock, RwLockWriteGuard};
 
 use crate::HeadError;
-use crate::exemplars::ExemplarStats;
 use crate::limits::{self, HeadLimits};
-use crate::schedule::ChunkSchedule;
-use crate::spool::ChunkSpool;
+use crate::series::schedule::ChunkSchedule;
+use crate::series::spool::ChunkSpool;
 use crate::state::HeadState;
+use crate::state::exemplars::ExemplarStats;
 
 /// How many samples are applied before waiting readers are let in: about a millisecond.
 pub(crate) const APPLY_SLICE_SAMPLES: usize = 4096;

@@ -3,13 +3,18 @@
 //! A pair is kept once, in the form in which a label set holds it, so that a series is a list of pair ids and its label
 //! set is their concatenation. Pair and name ids are used again and never leave the head; nothing observable depends
 //! on them.
+//!
+//! `postings` holds the slots of one pair, and `matching` finds those that satisfy a selector.
+
+pub(crate) mod matching;
+pub(crate) mod postings;
 
 use hashbrown::HashTable;
 use model::{LabelSet, varint};
 use roaring::RoaringBitmap;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::postings::Postings;
+use crate::index::postings::Postings;
 
 /// One label of one value. An id that is free has no bytes.
 #[derive(Debug)]

@@ -14,71 +14,46 @@
 //!
 //! Not here: the log, clocks, blocks, and external labels, which belong to the cluster.
 //!
-//! Read in this order: `state`, `state::append` (the rules) with `strict`, `deltas` and `recent_deltas`, `series` with `schedule`, `chunk_log`, `spool` and `late`, `limits`, `census`, `exemplars`, `slots`, `index` with `postings` and
-//! `matching`, `look`, `label_table`, `tombstones`, `selection` with `selected_labels` and `selection_cache`, `read`, `series_list`, `sample_times`, `window`, `handoff`, `journal`, `batch_metrics`, `matched`, `freeze`, `snapshot`.
+//! Read in this order, after `head`, which has the calls of its owner:
+//!
+//! | module | job |
+//! |---|---|
+//! | `state` | everything that a head holds, and in `state::append` the rules by which a sample enters it |
+//! | `apply` | the further rules and the results of applying a batch |
+//! | `series` | the samples of one series, and the files of sealed chunks |
+//! | `index` | which series have a label, or match a selector |
+//! | `limits` | which new series are refused, and which series use up a limit |
+//! | `read` | what queries, blocks and deletes read while the head changes |
+//! | `snapshot` | a head as a stream and back |
 
-mod bases;
-mod batch_metrics;
-mod blocks;
-mod cardinality;
-mod census;
-mod chunk_log;
-mod chunk_table;
-mod deltas;
+mod apply;
 mod error;
-mod exemplars;
-mod exempt;
-mod freeze;
-mod handoff;
 mod head;
 mod index;
-mod journal;
-mod label_table;
-mod late;
 mod limits;
-mod look;
-mod makeup;
-mod map;
-mod matched;
-mod matching;
-mod metadata;
-mod postings;
-mod quick;
 mod read;
-mod recent_deltas;
-mod sample_times;
-mod schedule;
-mod selected_labels;
-mod selection;
-mod selection_cache;
 mod series;
-mod series_list;
-mod slots;
 mod snapshot;
-mod spool;
 mod state;
-mod strict;
-mod tombstones;
-mod window;
 
-pub use census::MetricGrowth;
+pub use apply::journal::StoredSample;
+pub use apply::recent_deltas::RecentDeltas;
 pub use error::HeadError;
-pub use exemplars::ExemplarStats;
-pub use freeze::HeadFreeze;
 pub use head::{Head, HeadConfig, HeadMemory, HeadStats};
-pub use journal::StoredSample;
 pub use limits::HeadLimits;
-pub use makeup::SeriesBreakdown;
-pub use matched::DeletedRanges;
+pub use limits::census::MetricGrowth;
+pub use limits::makeup::SeriesBreakdown;
 pub use read::RESULTS_MAX;
-pub use recent_deltas::RecentDeltas;
-pub use sample_times::{SampleTimes, TimesFilter};
-pub use schedule::ChunkSchedule;
-pub use selection::{HeadSelection, HeadSeries};
-pub use selection_cache::SelectionCache;
-pub use series_list::{LABEL_SET_OVERHEAD_BYTES, SeriesList};
+pub use read::matched::DeletedRanges;
+pub use read::sample_times::{SampleTimes, TimesFilter};
+pub use read::selection::{HeadSelection, HeadSeries};
+pub use read::selection_cache::SelectionCache;
+pub use read::series_list::{LABEL_SET_OVERHEAD_BYTES, SeriesList};
+pub use series::schedule::ChunkSchedule;
+pub use series::spool::SealedFile;
 pub use snapshot::HeadDigest;
-pub use spool::SealedFile;
+pub use snapshot::freeze::HeadFreeze;
+pub use state::exemplars::ExemplarStats;
 
 #[cfg(test)]
 mod tests;

@@ -4,6 +4,12 @@
 //! series of a full head much larger.
 //!
 //! Every decision follows from the limits and from what a snapshot holds, so all replicas decide alike.
+//!
+//! `exempt` counts the series that use up no limit. `census` and `makeup` tell which series take the memory or a limit.
+
+pub(crate) mod census;
+pub(crate) mod exempt;
+pub(crate) mod makeup;
 
 use std::collections::BTreeMap;
 

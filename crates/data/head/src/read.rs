@@ -1,4 +1,21 @@
-//! The head's labels as queries see them.
+//! Reads a head while it changes. This file lists its labels as queries see them.
+//!
+//! - `look` divides a read into steps under the lock, and `quick` says which reads may run on an async thread.
+//! - `selection` returns the series of a selector. Their labels are `selected_labels`: a `label_table`, perhaps from the `selection_cache`.
+//! - `series_list`, `sample_times` and `cardinality` describe series without returning their samples.
+//! - `window` reads the samples of a block, and `matched` those that a delete is about to mask.
+
+pub(crate) mod cardinality;
+pub(crate) mod label_table;
+pub(crate) mod look;
+pub(crate) mod matched;
+mod quick;
+pub(crate) mod sample_times;
+mod selected_labels;
+pub(crate) mod selection;
+pub(crate) mod selection_cache;
+pub(crate) mod series_list;
+mod window;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,10 +24,11 @@ use memory::{MemoryError, MemoryReservation, QueryMemory};
 use model::{LabelSet, Matcher, MetricMetadata, SeriesExemplars, SeriesRef, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
-use crate::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
-use crate::postings::Postings;
+use crate::index::matching;
+use crate::index::postings::Postings;
+use crate::read::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
 use crate::state::HeadState;
-use crate::{Head, HeadError, matching};
+use crate::{Head, HeadError};
 
 /// Maximum number of label names, values or label sets that one call returns.
 pub const RESULTS_MAX: usize = 5_000_000;

@@ -5,6 +5,16 @@
 //!
 //! Invariants: the open chunk is empty only when the series has no sample, so the newest sample is always its last;
 //! out-of-order samples are older than that; no timestamp occurs twice.
+//!
+//! `schedule` says when a chunk is sealed. `chunk_log` lists the sealed chunks in the rows of a `chunk_table`, and their bytes are in the
+//! head's `spool`, whose files `map` maps. `late` has the out-of-order samples.
+
+pub(crate) mod chunk_log;
+pub(crate) mod chunk_table;
+pub(crate) mod late;
+mod map;
+pub(crate) mod schedule;
+pub(crate) mod spool;
 
 use std::sync::Arc;
 
@@ -12,11 +22,11 @@ use bytes::Bytes;
 use chunk::{EncodedChunk, OpenRun};
 use model::{FloatHistogram, SampleValue, TimeRange, TimestampMs};
 
-use crate::chunk_log::{ChunkLog, ChunkStore};
-use crate::chunk_table::SealedChunk;
-use crate::late::LateSamples;
-use crate::schedule::FirstChunk;
-use crate::spool::ChunkSpool;
+use crate::series::chunk_log::{ChunkLog, ChunkStore};
+use crate::series::chunk_table::SealedChunk;
+use crate::series::late::LateSamples;
+use crate::series::schedule::FirstChunk;
+use crate::series::spool::ChunkSpool;
 
 /// The room reserved for the copy of an open chunk: half a chunk's samples, at about four bytes each.
 const OPEN_BYTES_USUAL: usize = 256;

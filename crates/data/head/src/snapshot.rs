@@ -11,6 +11,7 @@
 mod digest;
 mod fields;
 mod frame;
+pub(crate) mod freeze;
 mod read;
 mod slot;
 
@@ -18,7 +19,7 @@ use model::{Exemplar, LabelSet, MetricMetadata, SeriesRef, TimeRanges};
 
 use crate::index::HeadIndex;
 use crate::series::MemSeries;
-use crate::spool::SealedFile;
+use crate::series::spool::SealedFile;
 use crate::state::HeadState;
 use fields::{push_bytes, push_field, push_i64, push_u32};
 use frame::{FrameKind, FrameWriter};

@@ -1,11 +1,17 @@
-//! Everything a head holds, and how a series enters it. With `append` and `removal`, it is the deterministic half of the crate.
+//! Everything a head holds, and how a series enters it. With `append`, `removal` and the module `apply`, it is the deterministic half of the crate.
 //!
 //! No clock, no randomness and no map order affects it: two states that went through the same calls in the same order
 //! are equal in everything that can be observed, also when one of them was restored from a snapshot in between.
+//!
+//! `slots` is the table of series. `tombstones`, `exemplars` and `metadata` are what a head holds beside samples.
 
 mod append;
+pub(crate) mod exemplars;
+pub(crate) mod metadata;
 mod removal;
+pub(crate) mod slots;
 mod start_zero;
+pub(crate) mod tombstones;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,20 +22,20 @@ use model::ids::hash_within_shard;
 use model::{LabelSet, SeriesRef, TimeRange, TimestampMs};
 
 pub(crate) use self::append::{AnySample, SampleVerdict};
-use crate::chunk_log::ChunkStore;
-use crate::exemplars::ExemplarStore;
-use crate::exempt::ExemptSeries;
-use crate::freeze::FreezeState;
-use crate::handoff::HandoffSample;
+use crate::apply::handoff::HandoffSample;
+use crate::apply::journal::StoredSample;
 use crate::index::HeadIndex;
-use crate::journal::StoredSample;
+use crate::limits::exempt::ExemptSeries;
 use crate::limits::{FULL_METADATA_BYTES_MAX, HeadLimits, OmittedSeries, SeriesOmission};
-use crate::metadata::MetadataTable;
-use crate::schedule::ChunkSchedule;
 use crate::series::MemSeries;
-use crate::slots::SeriesSlots;
-use crate::spool::ChunkSpool;
-use crate::tombstones::HeadTombstones;
+use crate::series::chunk_log::ChunkStore;
+use crate::series::schedule::ChunkSchedule;
+use crate::series::spool::ChunkSpool;
+use crate::snapshot::freeze::FreezeState;
+use crate::state::exemplars::ExemplarStore;
+use crate::state::metadata::MetadataTable;
+use crate::state::slots::SeriesSlots;
+use crate::state::tombstones::HeadTombstones;
 use crate::{HeadConfig, RecentDeltas};
 
 /// Everything that a head holds.

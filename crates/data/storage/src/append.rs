@@ -29,7 +29,7 @@ pub struct SeriesWrite {
     /// When the counters of samples started: `(ms of the sample, ms of its start)` in time order, floats and histograms
     /// alike. Samples without an entry have no start.
     pub starts: Vec<(TimestampMs, TimestampMs)>,
-    /// Whether each sample is the change since its start, which the shard adds to the series' total. Needs cluster level 4.
+    /// Whether each sample is the change since its start, which the shard adds to the series' total.
     pub is_delta: bool,
     /// Whether the floats are known not to count up from their starts, so that no zero may be added there.
     pub is_gauge: bool,
@@ -106,10 +106,9 @@ pub struct AppendOutcome {
     pub over_limit: u64,
     /// Why series were refused by limits, once for each value of the limited label; [`LIMIT_REFUSALS_MAX`] at most.
     pub limit_refusals: Vec<LimitRefusal>,
-    /// For each reason, a message that names a refused series and the timestamp; the first refusal comes first. Below cluster level 9,
-    /// a shard names only that one.
+    /// For each reason, a message that names a refused series and the timestamp; the first refusal comes first.
     pub examples: Vec<(SampleRefusal, String)>,
-    /// Exemplars that are known not to be stored; 0 below cluster level 9.
+    /// Exemplars that are known not to be stored.
     pub dropped_exemplars: u64,
     /// Series, not samples, whose labels cannot be stored. Their samples are in no other count.
     pub invalid_series: u64,

@@ -21,9 +21,7 @@ fn publish(state: &mut Arc<ControlState>, windows: Range<i64>) {
 }
 
 pub(crate) fn large_state() -> Arc<ControlState> {
-    let mut state = bootstrapped("own");
-    state.level = ClusterLevel::PAGED_MANIFESTS;
-    let mut state = Arc::new(state);
+    let mut state = Arc::new(bootstrapped("own"));
     publish(&mut state, 0..2000);
     state
 }
@@ -81,12 +79,11 @@ async fn a_lost_or_damaged_page_is_named() {
 }
 
 #[tokio::test]
-async fn earlier_releases_get_one_object_and_no_reader_takes_a_root_for_a_state() {
+async fn a_small_state_is_one_object_and_no_reader_takes_a_root_for_a_state() {
     let objects = InMemory::new();
-    let mut state = large_state();
-    let root = Bytes::from(prepare(&objects, &state, None).await.unwrap());
+    let root = Bytes::from(prepare(&objects, &large_state(), None).await.unwrap());
     assert!(ControlState::decode(&root).is_err());
-    Arc::make_mut(&mut state).level = ClusterLevel::PACKED_APPENDS;
+    let state = Arc::new(bootstrapped("own"));
     assert_eq!(Bytes::from(prepare(&objects, &state, None).await.unwrap()), state.encode());
 }
 

@@ -88,7 +88,11 @@ fn another_replica_knows_a_mark_by_its_entry() {
     assert_eq!(follower.since(mark, &["up"]), i64::MAX);
     follower.apply_entry(2, 7);
     assert_eq!(follower.since(mark, &["up"]), 7);
-    assert_eq!(follower.since(ChangeMark { entry_hash: 0, ..mark }, &["up"]), i64::MIN, "as from 0.6.0");
+    assert_eq!(
+        follower.since(ChangeMark { entry_hash: 0, ..mark }, &["up"]),
+        i64::MIN,
+        "a mark from before any entry"
+    );
 }
 
 #[test]

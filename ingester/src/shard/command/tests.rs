@@ -6,16 +6,12 @@ use head::{Head, HeadConfig};
 use super::*;
 use crate::shard::outcomes::{decode_misplaced, encode_misplaced};
 
-fn encode_at(command: &ShardCommand, level: ClusterLevel) -> Bytes {
-    command.encode_at(level, &empty_head())
-}
-
 fn empty_head() -> Head {
     Head::new(HeadConfig { out_of_order_window_ms: 0, future_ms_max: 0, series_max: 0, exemplars_max: 0 })
 }
 
 fn decode(bytes: &[u8]) -> Option<ShardCommand> {
-    ShardCommand::decode(bytes, ClusterLevel::NEWEST).ok()
+    ShardCommand::decode(bytes).ok()
 }
 
 #[test]
@@ -43,20 +39,14 @@ fn entries_round_trip_and_have_golden_bytes() {
     let keep = ShardCommand::Drop { end_ms: TimestampMs(4), keep_from_ms: TimestampMs(3) };
     let golden = [1, 3, 4, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0];
     assert_eq!(keep.encode().as_ref(), golden);
-    let refusal = ShardCommand::decode(&golden, LEVEL_COMPRESSED).expect_err("too new").to_string();
-    assert!(refusal.ends_with("start norn 0.2.0 or newer"), "{refusal}");
     let limits = ShardLimits { slots: 7, ..ShardLimits::default() };
     let limit = ShardCommand::Limit { stamp_ms: TimestampMs(2), limits };
     let golden = b"\x01\x07\x02\0\0\0\0\0\0\0{\"series\":0,\"total\":0,\"slots\":7}";
     assert_eq!(limit.encode().as_ref(), golden);
-    let refusal = ShardCommand::decode(golden, LEVEL_COMPRESSED).expect_err("too new").to_string();
-    assert!(refusal.ends_with("start norn 0.2.0 or newer"), "{refusal}");
     let removal = ShardCommand::RemoveDeleted { stamp_ms: TimestampMs(5) };
     assert_eq!(removal.encode().as_ref(), [1, 11, 5, 0, 0, 0, 0, 0, 0, 0]);
-    let refusal = ShardCommand::decode(&removal.encode(), ClusterLevel(5)).expect_err("too new").to_string();
-    assert!(refusal.ends_with("start norn 0.5.0 or newer"), "{refusal}");
     for command in [append, cut, drop, keep, delete, digest, limit, removal] {
-        assert_eq!(decode(&encode_at(&command, ClusterLevel::NEWEST)), Some(command));
+        assert_eq!(decode(&command.encode_packed(&empty_head())), Some(command));
     }
 }
 
@@ -74,7 +64,7 @@ fn every_truncation_is_refused() {
 }
 
 #[test]
-fn appends_are_packed_where_all_members_can_read_that() {
+fn a_large_append_is_packed() {
     let mut batch = batch::BatchBuilder::new();
     for series in 0..1000 {
         batch.push_ref(model::SeriesRef(series), TimestampMs(5), (series * 7919 % 60_000) as f64 / 100.0);
@@ -82,13 +72,10 @@ fn appends_are_packed_where_all_members_can_read_that() {
     let batch = batch.finish();
     let append =
         ShardCommand::Append { stamp_ms: TimestampMs(77), batches: vec![batch.clone()], newest: ShardId(3) };
-    let before = ClusterLevel(ClusterLevel::PACKED_APPENDS.0 - 1);
-    let compressed = encode_at(&append, before);
-    let packed = encode_at(&append, ClusterLevel::PACKED_APPENDS);
-    assert_eq!([compressed[0], packed[0]], [FORMAT_COMPRESSED, FORMAT_PACKED]);
-    assert!(packed.len() < compressed.len(), "{} of {} bytes", packed.len(), compressed.len());
+    let packed = append.encode_packed(&empty_head());
+    assert_eq!(packed[0], FORMAT_PACKED);
+    assert!(packed.len() < batch.len(), "{} of {} bytes", packed.len(), batch.len());
     assert_eq!(ShardCommand::uncompressed_bytes(&packed), batch.len());
-    assert_eq!(ShardCommand::uncompressed_bytes(&compressed), append.encode().len() - APPEND_HEAD_BYTES);
     let unpack = |entry: &[u8]| {
         let ShardCommand::PackedAppend { stamp_ms, newest, packed, .. } = decode(entry)? else {
             return None;
@@ -97,40 +84,40 @@ fn appends_are_packed_where_all_members_can_read_that() {
     };
     let batches = vec![AppendBatch::decode(&batch).expect("a batch")];
     assert_eq!(unpack(&packed), Some((TimestampMs(77), ShardId(3), batches)));
-    let refusal = ShardCommand::decode(&packed, before).expect_err("too new").to_string();
-    assert!(refusal.starts_with("a packed append needs cluster level 3"), "{refusal}");
     for length in 0..packed.len() {
         assert_eq!(unpack(&packed[..length]), None, "{length} bytes");
     }
 }
 
 #[test]
-fn appends_are_compressed_where_all_members_can_read_that() {
-    let batch: Bytes = (0..4000u32).flat_map(|number| (number / 7).to_le_bytes()).collect::<Vec<u8>>().into();
-    let append =
-        ShardCommand::Append { stamp_ms: TimestampMs(77), batches: vec![batch; 2], newest: ShardId(3) };
-    let plain = encode_at(&append, ClusterLevel::FIRST);
-    assert_eq!(plain, append.encode(), "the first release reads it");
-    let packed = encode_at(&append, LEVEL_COMPRESSED);
-    assert!(packed.len() * 4 < plain.len(), "{} of {} bytes", packed.len(), plain.len());
-    assert_eq!((ShardCommand::appended_at(&packed), decode(&packed)), (Some(TimestampMs(77)), Some(append)));
-    let refusal = ShardCommand::decode(&packed, ClusterLevel::FIRST).expect_err("too new").to_string();
-    assert!(refusal.ends_with("start norn 0.2.0 or newer"), "{refusal}");
-    for length in 0..packed.len() {
-        assert_eq!(decode(&packed[..length]), None, "{length} bytes");
+fn a_stored_append_of_version_2_is_decompressed() {
+    let entry = b"\x02\x01\x4d\0\0\0\0\0\0\0\x0e\0\0\0\
+        \x28\xb5\x2f\xfd\x20\x0e\x71\0\0\x01\0\0\0\x02\0\0\0ab\x03\0\0\0";
+    let batches = vec![Bytes::from_static(b"ab")];
+    let append = ShardCommand::Append { stamp_ms: TimestampMs(77), batches, newest: ShardId(3) };
+    assert_eq!(ShardCommand::uncompressed_bytes(entry), append.encode().len() - APPEND_HEAD_BYTES);
+    assert_eq!((ShardCommand::appended_at(entry), decode(entry)), (Some(TimestampMs(77)), Some(append)));
+    for length in 0..entry.len() {
+        assert_eq!(decode(&entry[..length]), None, "{length} bytes");
     }
-    let mut bomb = packed.to_vec();
+    let mut bomb = entry.to_vec();
     bomb[10..14].copy_from_slice(&u32::MAX.to_le_bytes());
     assert_eq!(decode(&bomb), None, "a length beyond the limit");
 }
 
 #[test]
-fn a_removal_of_metadata_has_fixed_bytes_and_needs_its_level() {
+fn a_removal_of_metadata_has_fixed_bytes() {
     let removal = ShardCommand::RemoveMetadata { stamp_ms: TimestampMs(5), fingerprints: vec![258] };
     let golden = [1, 12, 5, 0, 0, 0, 0, 0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0];
     assert_eq!(removal.encode().as_ref(), golden);
     assert_eq!(decode(&golden), Some(removal));
     assert_eq!(decode(&golden[..17]), None);
-    let refusal = ShardCommand::decode(&golden, ClusterLevel(6)).expect_err("too new").to_string();
-    assert!(refusal.ends_with("start norn 0.6.0 or newer"), "{refusal}");
+}
+
+#[test]
+fn an_entry_of_a_newer_release_is_refused_with_the_remedy() {
+    for entry in [[4, KIND_APPEND, 0, 0, 0, 0, 0, 0, 0, 0], [FORMAT, 99, 0, 0, 0, 0, 0, 0, 0, 0]] {
+        let refusal = ShardCommand::decode(&entry).expect_err("unknown").to_string();
+        assert!(refusal.ends_with("start the release that wrote it"), "{refusal}");
+    }
 }

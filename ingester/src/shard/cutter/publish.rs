@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::{StepError, WindowCutter};
-use crate::shard::builds::choose_encoding;
 use crate::shard::machine::SealedWindow;
 
 impl WindowCutter {
@@ -70,13 +69,12 @@ impl WindowCutter {
         if !self.replica.group.is_leader() {
             return Err(StepError::LeadershipLost);
         }
-        let encoding = choose_encoding(self.session.state().level);
         let build = move || {
             // A build goes on when its caller is cancelled.
             let _permit = permit;
             let series = head.window(window.range);
             let series = series.map(|HeadSeries { labels, chunks }| BlockSeries { labels, chunks });
-            block::build_in_files(&spec, series, &spool_dir, encoding)
+            block::build_in_files(&spec, series, &spool_dir)
         };
         let block =
             service::blocking(build).await.expect("building a block does not panic and is not cancelled")?;
@@ -92,7 +90,7 @@ mod tests {
 
     use ::tests::control::{LONG_LEASE, MemControl};
     use ::tests::harness::until;
-    use cluster::{ClusterLevel, MemberRole};
+    use cluster::MemberRole;
     use consensus::{GroupId, HostConfig, RaftHost, WalConfig};
     use head::{HeadConfig, HeadStats};
     use model::{BlockRange, NodeId, ShardId, TimestampMs};
@@ -119,8 +117,7 @@ mod tests {
         let transport = GrpcTransport::new(0, Connector::default(), Arc::new(PeerAddresses::new([])));
         let host = RaftHost::open(config, Arc::new(transport)).await.unwrap();
         let external = ExternalLabels::default();
-        let (machine, shared) =
-            ShardMachine::new(HeadConfig::LATE, ClusterLevel::NEWEST, 1000, dir.to_owned(), external);
+        let (machine, shared) = ShardMachine::new(HeadConfig::LATE, 1000, dir.to_owned(), external);
         let voters = BTreeSet::from([NodeId(1)]);
         let group = host.start_group(GroupId(1), Box::new(machine), &voters).await.unwrap();
         until("a leader", async || group.is_leader().then_some(()).ok_or_else(String::new)).await;

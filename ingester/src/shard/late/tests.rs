@@ -2,7 +2,7 @@
 
 use batch::{BatchBuilder, BatchOutcome, RefusalKind};
 use bytes::Bytes;
-use cluster::{ClusterLevel, DeleteId, DeleteOrder, MatcherText, SeriesLimits, ShardLimits};
+use cluster::{DeleteId, DeleteOrder, MatcherText, SeriesLimits, ShardLimits};
 use consensus::StateMachine;
 use head::{HeadConfig, HeadDigest};
 use model::{BlockRange, LabelSet, ShardId};
@@ -26,18 +26,18 @@ pub(crate) struct TestShard {
 }
 
 impl TestShard {
-    pub(crate) fn empty(level: ClusterLevel) -> Self {
+    pub(crate) fn empty() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let config =
             HeadConfig { out_of_order_window_ms: 250, future_ms_max: 600, series_max: 9, exemplars_max: 0 };
         let (machine, shared) =
-            ShardMachine::new(config, level, 1000, dir.path().to_owned(), ExternalLabels::default());
+            ShardMachine::new(config, 1000, dir.path().to_owned(), ExternalLabels::default());
         Self { machine, shared, index: 0, _dir: dir }
     }
 
     /// Returns a shard with a sample at [`NOW_MS`] that has published everything before 9000.
     pub(crate) fn new(window_ms: Option<i64>) -> Self {
-        let mut shard = Self::empty(ClusterLevel::NEWEST);
+        let mut shard = Self::empty();
         if let Some(window_ms) = window_ms {
             shard.apply(&ShardCommand::LateWindow { window_ms });
         }
@@ -202,12 +202,10 @@ async fn a_snapshot_holds_all_heads_as_they_were_at_its_entry() {
     shard.append("filling", &[8000]);
     let stream = SnapshotStream::default();
     let mut frozen = shard.machine.freeze(Box::new(stream.clone())).expect("memory takes it");
-    let mut restored = TestShard { index: shard.index, ..TestShard::empty(ClusterLevel::NEWEST) };
+    let mut restored = TestShard { index: shard.index, ..TestShard::empty() };
     assert_eq!(shard.append("filling", &[5000, 9900]).accepted, 2);
     while frozen.step().expect("memory takes it") {}
     let written = stream.0.lock().clone();
-    let refused = TestShard::empty(ClusterLevel(3)).machine.restore(&mut written.as_slice(), &NoFiles);
-    assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 6")));
     restored.machine.restore(&mut written.as_slice(), &NoFiles).expect("as written");
     assert_eq!(restored.append("filling", &[5000, 9900]).accepted, 2);
     assert_eq!(restored.readable(), ["frozen", "filling"]);
@@ -218,7 +216,7 @@ async fn a_snapshot_holds_all_heads_as_they_were_at_its_entry() {
 }
 
 #[test]
-fn entries_have_golden_bytes_and_need_their_level() {
+fn entries_have_golden_bytes() {
     for (command, golden) in [
         (ShardCommand::LateWindow { window_ms: 5 }, &b"\x01\x08\x05\0\0\0\0\0\0\0"[..]),
         (ShardCommand::LateCut { stamp_ms: TimestampMs(6) }, b"\x01\x09\x06\0\0\0\0\0\0\0"),
@@ -228,8 +226,6 @@ fn entries_have_golden_bytes_and_need_their_level() {
         ),
     ] {
         assert_eq!(command.encode().as_ref(), golden);
-        assert_eq!(ShardCommand::decode(golden, ClusterLevel::NEWEST), Ok(command));
-        let refusal = ShardCommand::decode(golden, ClusterLevel(3)).expect_err("too new").to_string();
-        assert!(refusal.ends_with("start norn 0.3.0 or newer"), "{refusal}");
+        assert_eq!(ShardCommand::decode(golden), Ok(command));
     }
 }

@@ -1,10 +1,12 @@
-//! Writes and reads the snapshot of a shard, in the oldest format that holds its state. The bytes are specified in
-//! `docs/formats/shard-log.md`.
+//! Writes and reads the snapshot of a shard. The bytes are specified in `docs/formats/shard-log.md`.
+//!
+//! Each version adds a part to the one before it. The late window, the strict rules and the positions begin with entries in the log,
+//! and the version that is written says which of them the shard has.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use cluster::{ClusterLevel, ShardLimits};
+use cluster::ShardLimits;
 use consensus::{ApplyError, FoundFile, FrozenState, SnapshotFiles};
 use head::{Head, HeadConfig, RecentDeltas, SealedFile};
 use model::{BlockRange, TimestampMs};
@@ -14,8 +16,8 @@ use crate::shard::frozen::{FrozenHeads, HeadImage};
 use crate::shard::late::LateHeads;
 use crate::shard::positions::SendPositions;
 
-/// The version of the snapshot's own header.
-pub(super) const SNAPSHOT_FORMAT: u8 = 4;
+/// The oldest version that a release has stored.
+const SNAPSHOT_FORMAT_FIRST: u8 = 4;
 /// The version of a snapshot that has limits of series.
 const SNAPSHOT_FORMAT_LIMITS: u8 = 5;
 /// The version of a snapshot that has limits, a late window, and late heads.
@@ -36,19 +38,15 @@ const LIMITS_BYTES_MAX: u32 = 16 << 20;
 impl ShardMachine {
     /// Writes the header now; the result writes the heads step by step.
     pub(super) fn begin_snapshot(&self, mut out: Box<dyn Write + Send>) -> io::Result<Box<dyn FrozenState>> {
-        let limits = self.shared.limits.load();
+        let limits = self.shared.limits.load().encode();
         let late = self.shared.late.borrow().clone();
         let strict = self.shared.head.load().strict_state();
         let positions = self.shared.positions.borrow();
         let format = match late.window_ms {
-            Some(_) if positions.has_urls() => SNAPSHOT_FORMAT_URLS,
-            Some(_) if positions.has_separate_skips() => SNAPSHOT_FORMAT_SKIPPED,
-            Some(_) if positions.has_orders() => SNAPSHOT_FORMAT_ORDERS,
-            Some(_) if !positions.0.is_empty() => SNAPSHOT_FORMAT_POSITIONS,
+            Some(_) if !positions.0.is_empty() => SNAPSHOT_FORMAT_URLS,
             Some(_) if strict.is_some() => SNAPSHOT_FORMAT_STRICT,
             Some(_) => SNAPSHOT_FORMAT_LATE,
-            None if **limits != ShardLimits::default() => SNAPSHOT_FORMAT_LIMITS,
-            None => SNAPSHOT_FORMAT,
+            None => SNAPSHOT_FORMAT_LIMITS,
         };
         out.write_all(&[format, u8::from(self.sealed.is_some())])?;
         let numbers = self.sealed.map_or([0; 4], |SealedWindow { range, cut_index, cut_at_ms }| {
@@ -59,25 +57,16 @@ impl ShardMachine {
         }
         self.deletes.write(&mut *out)?;
         self.handed_over.write(&mut *out)?;
-        if format >= SNAPSHOT_FORMAT_LIMITS {
-            let limits = limits.encode();
-            out.write_all(&(limits.len() as u32).to_le_bytes())?;
-            out.write_all(&limits)?;
-        }
+        out.write_all(&(limits.len() as u32).to_le_bytes())?;
+        out.write_all(&limits)?;
         let mut between = Vec::new();
         if let Some(recent_deltas) = strict {
             recent_deltas.write(&mut between)?;
         }
         if format >= SNAPSHOT_FORMAT_POSITIONS {
             positions.write(&mut between)?;
-        }
-        if format >= SNAPSHOT_FORMAT_ORDERS {
             positions.write_orders(&mut between)?;
-        }
-        if format >= SNAPSHOT_FORMAT_SKIPPED {
             positions.write_skipped(&mut between)?;
-        }
-        if format >= SNAPSHOT_FORMAT_URLS {
             positions.write_urls(&mut between)?;
         }
         if format >= SNAPSHOT_FORMAT_LATE {
@@ -96,7 +85,7 @@ impl ShardMachine {
         let mut header = [0; 34];
         input.read_exact(&mut header)?;
         let format = header[0];
-        if find_needed_level(format).is_none_or(|needed| self.level < needed) || header[1] > 1 {
+        if !(SNAPSHOT_FORMAT_FIRST..=SNAPSHOT_FORMAT_URLS).contains(&format) || header[1] > 1 {
             let what =
                 format!("a shard snapshot of the unknown format {format}: start the release that wrote it");
             return Err(io::Error::other(ApplyError(what)));
@@ -153,21 +142,6 @@ impl ShardMachine {
         self.sealed = (header[1] == 1).then_some(sealed);
         self.shared.sealed.send_replace(self.sealed);
         Ok(())
-    }
-}
-
-/// Returns the cluster level that reads a format; `None` for an unknown one.
-fn find_needed_level(format: u8) -> Option<ClusterLevel> {
-    match format {
-        SNAPSHOT_FORMAT => Some(ClusterLevel::FIRST),
-        SNAPSHOT_FORMAT_LIMITS => Some(ClusterLevel::SERIES_LIMITS),
-        SNAPSHOT_FORMAT_LATE => Some(ClusterLevel::LATE_SAMPLES),
-        SNAPSHOT_FORMAT_STRICT => Some(ClusterLevel::STRICT_APPENDS),
-        SNAPSHOT_FORMAT_POSITIONS => Some(ClusterLevel::SEND_POSITIONS),
-        SNAPSHOT_FORMAT_ORDERS => Some(ClusterLevel::SEND_ORDERS),
-        SNAPSHOT_FORMAT_SKIPPED => Some(ClusterLevel::SEPARATE_SKIPS),
-        SNAPSHOT_FORMAT_URLS => Some(ClusterLevel::COUNTS_BY_URL),
-        _ => None,
     }
 }
 

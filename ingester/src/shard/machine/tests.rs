@@ -5,7 +5,7 @@ use cluster::SeriesLimits;
 use consensus::FoundFile;
 use model::LabelSet;
 
-use super::snapshot::{SNAPSHOT_FORMAT, SNAPSHOT_FORMAT_LATE};
+use super::snapshot::SNAPSHOT_FORMAT_LATE;
 use super::*;
 use crate::shard::outcomes::decode_outcomes;
 
@@ -41,13 +41,8 @@ fn a_window_that_was_abandoned_goes_on_where_it_was_cut() {
     let dir = tempfile::tempdir().expect("a directory");
     let config =
         HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 9, exemplars_max: 0 };
-    let (machine, _shared) = ShardMachine::new(
-        config,
-        ClusterLevel::NEWEST,
-        1000,
-        dir.path().to_owned(),
-        ExternalLabels::default(),
-    );
+    let (machine, _shared) =
+        ShardMachine::new(config, 1000, dir.path().to_owned(), ExternalLabels::default());
     let mut log = TestLog(machine, 0);
     assert!(log.append(100) && log.append(200));
     assert_eq!(log.cut(201), Some(BlockRange::from_ms(0, 201)));
@@ -65,10 +60,7 @@ fn windows_that_are_unfrozen_early_stay_until_they_are_dropped_also_after_a_rest
     let dir = tempfile::tempdir().expect("a directory");
     let config =
         HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 9, exemplars_max: 0 };
-    // The first release that reads such a drop.
-    let level = ClusterLevel::KEPT_SAMPLES;
-    let machine =
-        || ShardMachine::new(config, level, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
+    let machine = || ShardMachine::new(config, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
     let mut log = TestLog(machine(), 0);
     assert!([100, 1100, 2100, 3500].into_iter().all(|time_ms| log.append(time_ms)));
     for end_ms in [1000, 2000] {
@@ -158,13 +150,10 @@ fn strict_rules_hold_from_their_entry_on_also_after_a_restart_and_in_late_heads(
     let dir = tempfile::tempdir().expect("a directory");
     let config =
         HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 9, exemplars_max: 0 };
-    let machine =
-        |level| ShardMachine::new(config, level, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
-    let before = ClusterLevel(ClusterLevel::STRICT_APPENDS.0 - 1);
+    let machine = || ShardMachine::new(config, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
     let entry = ShardCommand::StrictRules.encode();
     assert_eq!(entry.as_ref(), [1, 10, 0, 0, 0, 0, 0, 0, 0, 0]);
-    assert!(machine(before).apply(1, &entry).is_err());
-    let mut log = TestLog(machine(ClusterLevel::NEWEST), 0);
+    let mut log = TestLog(machine(), 0);
     log.apply(&ShardCommand::LateWindow { window_ms: 9000 });
     log.apply(&ShardCommand::Drop { end_ms: TimestampMs(1000), keep_from_ms: TimestampMs(1000) });
     append_value(&mut log, None, 500, 1.0);
@@ -173,9 +162,7 @@ fn strict_rules_hold_from_their_entry_on_also_after_a_restart_and_in_late_heads(
     log.apply(&ShardCommand::StrictRules);
     assert_eq!(append_value(&mut log, Some(1010), 2000, 1.0).accepted, 1);
     let written = snapshot(&mut log.0);
-    let refused = machine(before).restore(&mut written.as_slice(), &NoFiles);
-    assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 7")));
-    let mut restored = TestLog(machine(ClusterLevel::NEWEST), log.1);
+    let mut restored = TestLog(machine(), log.1);
     restored.0.restore(&mut written.as_slice(), &NoFiles).expect("as written");
     for log in [&mut log, &mut restored] {
         log.apply(&ShardCommand::StrictRules);
@@ -191,10 +178,8 @@ fn limits_hold_from_their_entry_on_also_after_a_restart() {
     let dir = tempfile::tempdir().expect("a directory");
     let config =
         HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 9, exemplars_max: 0 };
-    let machine =
-        |level| ShardMachine::new(config, level, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
-    let mut log = TestLog(machine(ClusterLevel::NEWEST), 0);
-    assert_eq!(snapshot(&mut log.0)[0], SNAPSHOT_FORMAT, "without limits the first release reads it");
+    let machine = || ShardMachine::new(config, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
+    let mut log = TestLog(machine(), 0);
     assert_eq!(append_of_team(&mut log, "a", "x"), None);
     assert_eq!(append_of_team(&mut log, "a", "y"), None);
     let limits = SeriesLimits { label: "team".to_owned(), series: 1, ..SeriesLimits::default() };
@@ -202,9 +187,7 @@ fn limits_hold_from_their_entry_on_also_after_a_restart() {
         ShardLimits { limits: Arc::new(limits), slots: model::ids::SLOT_COUNT, ..ShardLimits::default() };
     log.apply(&ShardCommand::Limit { stamp_ms: TimestampMs(0), limits });
     let written = snapshot(&mut log.0);
-    let refused = machine(ClusterLevel(1)).restore(&mut written.as_slice(), &NoFiles);
-    assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 5")));
-    let mut restored = TestLog(machine(ClusterLevel::NEWEST), log.1);
+    let mut restored = TestLog(machine(), log.1);
     restored.0.restore(&mut written.as_slice(), &NoFiles).expect("as written");
     for log in [&mut log, &mut restored] {
         let over = Some(batch::RefusalKind::OverLabelLimit);
@@ -215,12 +198,34 @@ fn limits_hold_from_their_entry_on_also_after_a_restart() {
 }
 
 #[test]
+fn a_stored_snapshot_of_version_4_is_read_and_unknown_versions_are_refused() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let machine =
+        || ShardMachine::new(HeadConfig::LATE, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
+    let mut log = TestLog(machine(), 0);
+    assert!(log.append(100));
+    let written = snapshot(&mut log.0);
+    // No frozen range, no deletes and no borders.
+    let header = [0; 41];
+    let limits = b"\x20\0\0\0{\"series\":0,\"total\":0,\"slots\":0}";
+    let head = written.strip_prefix(&*[&[5], &header[..], limits].concat()).expect("version 5, as specified");
+    let stored = |version| [&[version], &header[..], head].concat();
+    let mut restored = machine();
+    restored.restore(&mut stored(4).as_slice(), &NoFiles).expect("as specified");
+    assert!(snapshot(&mut restored) == written);
+    for version in [3, 12] {
+        let refusal = machine().restore(&mut stored(version).as_slice(), &NoFiles).expect_err("unknown");
+        assert!(refusal.to_string().contains(&format!("unknown format {version}")), "{refusal}");
+    }
+}
+
+#[test]
 fn series_that_a_split_moves_pass_limits_until_the_head_is_at_its_maximum() {
     let dir = tempfile::tempdir().expect("a directory");
     let config =
         HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 20, exemplars_max: 0 };
     let external = ExternalLabels::default();
-    let machine = ShardMachine::new(config, ClusterLevel::NEWEST, 1000, dir.path().to_owned(), external).0;
+    let machine = ShardMachine::new(config, 1000, dir.path().to_owned(), external).0;
     let mut log = TestLog(machine, 0);
     let limits = SeriesLimits { label: "team".to_owned(), series: 1, total: 1, ..SeriesLimits::default() };
     let limits = ShardLimits {
@@ -247,9 +252,8 @@ fn a_reservation_adds_series_within_the_limits_and_stores_no_sample() {
     let dir = tempfile::tempdir().expect("a directory");
     let config =
         HeadConfig { out_of_order_window_ms: 300, future_ms_max: 0, series_max: 99, exemplars_max: 0 };
-    let machine =
-        |level| ShardMachine::new(config, level, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
-    let mut log = TestLog(machine(ClusterLevel::NEWEST), 0);
+    let machine = || ShardMachine::new(config, 1000, dir.path().to_owned(), ExternalLabels::default()).0;
+    let mut log = TestLog(machine(), 0);
     let limits = SeriesLimits { label: "team".to_owned(), series: 1, ..SeriesLimits::default() };
     let limits =
         ShardLimits { limits: Arc::new(limits), slots: model::ids::SLOT_COUNT, ..ShardLimits::default() };
@@ -260,9 +264,7 @@ fn a_reservation_adds_series_within_the_limits_and_stores_no_sample() {
     }
     let batches = vec![builder.finish_reservation()];
     let append = ShardCommand::Append { stamp_ms: TimestampMs(0), batches, newest: ShardId(1) };
-    let entry = append.encode_at(ClusterLevel::NEWEST, &**log.0.shared.head.load());
-    let before = ClusterLevel(ClusterLevel::RESERVATIONS.0 - 1);
-    assert!(machine(before).apply(1, &entry).is_err());
+    let entry = append.encode_packed(&**log.0.shared.head.load());
     log.1 += 1;
     let response = log.0.apply(log.1, &entry).expect("of this release");
     let outcome = BatchOutcome::decode(&decode_outcomes(response).expect("outcomes")[0]).expect("an outcome");
@@ -279,11 +281,7 @@ fn metadata_that_nobody_repeats_is_removed_alike_on_a_restored_replica() {
     let dir = tempfile::tempdir().expect("a directory");
     let [mut leader, mut restored] = [(); 2].map(|()| {
         let external = ExternalLabels::default();
-        TestLog(
-            ShardMachine::new(HeadConfig::LATE, ClusterLevel::NEWEST, 1000, dir.path().to_owned(), external)
-                .0,
-            0,
-        )
+        TestLog(ShardMachine::new(HeadConfig::LATE, 1000, dir.path().to_owned(), external).0, 0)
     });
     let entry =
         |help: &str| model::MetricMetadata { family: "up".into(), help: help.into(), ..Default::default() };

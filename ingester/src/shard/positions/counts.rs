@@ -1,11 +1,10 @@
 //! Which URLs of a receiver have reported counts of written samples, and so must keep reporting them.
 //!
-//! Cluster level 8 stores only that some URL has. That binds every URL, since waiting loses no samples. At level 9 it is taken to mean
-//! the URL that is then configured.
+//! A log of cluster level 8 says only that some URL has. That binds every URL, since waiting loses no samples, until a sender names
+//! the one that is configured.
 
 use std::io::{self, Read, Write};
 
-use cluster::ClusterLevel;
 use config::HttpUrl;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -34,13 +33,9 @@ impl SendPosition {
         self.expects_counts || self.urls_with_counts.contains(&url)
     }
 
-    /// Returns the entry which stores that a URL has reported counts; `None` if the position has all that this level can store.
-    pub(crate) fn plan_counts_entry(&self, url: UrlHash, level: ClusterLevel) -> Option<PositionChange> {
-        if level >= ClusterLevel::COUNTS_BY_URL {
-            return (!self.urls_with_counts.contains(&url)).then_some(PositionChange::ExpectCountsFrom(url));
-        }
-        (level >= ClusterLevel::SEND_ORDERS && !self.expects_counts_from(url))
-            .then_some(PositionChange::ExpectCounts)
+    /// Returns the entry which stores that a URL has reported counts; `None` if the position knows that.
+    pub(crate) fn plan_counts_entry(&self, url: UrlHash) -> Option<PositionChange> {
+        (!self.urls_with_counts.contains(&url)).then_some(PositionChange::ExpectCountsFrom(url))
     }
 
     pub(super) fn add_url_with_counts(&mut self, url: UrlHash) {
@@ -55,12 +50,7 @@ impl SendPosition {
 }
 
 impl SendPositions {
-    /// Returns whether a position knows a URL that has reported counts.
-    pub(crate) fn has_urls(&self) -> bool {
-        self.0.values().any(|position| !position.urls_with_counts.is_empty())
-    }
-
-    /// Writes those URLs for a snapshot.
+    /// Writes the URLs that have reported counts, for a snapshot.
     pub(crate) fn write_urls(&self, out: &mut dyn Write) -> io::Result<()> {
         for position in self.0.values() {
             write_numbers(out, [position.urls_with_counts.len() as i64])?;

@@ -45,14 +45,7 @@ impl SendPosition {
 }
 
 impl SendPositions {
-    /// Returns whether there is state that [`Self::write`] leaves out.
-    pub(crate) fn has_orders(&self) -> bool {
-        self.0.values().any(|position| {
-            position.expects_counts || position.resend.is_some() || position.count_skips() > 0
-        })
-    }
-
-    /// Writes that state.
+    /// Writes the resends, the skips and the flags of counts, which [`Self::write`] leaves out.
     pub(crate) fn write_orders(&self, out: &mut dyn Write) -> io::Result<()> {
         for position in self.0.values() {
             out.write_all(&[position.expects_counts, position.resend.is_some()].map(u8::from))?;
@@ -76,12 +69,7 @@ impl SendPositions {
         Ok(())
     }
 
-    /// Returns whether a position keeps its skipped spans apart. [`Self::write`] only writes one that covers them.
-    pub(crate) fn has_separate_skips(&self) -> bool {
-        self.0.values().any(|position| position.skipped.is_separate)
-    }
-
-    /// Writes the skipped spans one by one.
+    /// Writes the skipped spans one by one. [`Self::write`] only writes one that covers them.
     pub(crate) fn write_skipped(&self, out: &mut dyn Write) -> io::Result<()> {
         self.0.values().try_for_each(|position| position.skipped.write(out))
     }

@@ -1,6 +1,6 @@
 //! The times at which a receiver may lack samples.
 //!
-//! Releases before cluster level 9 keep one span that covers all of them. Their logs must replay to the same state, so a position
+//! A stored log from before cluster level 9 must replay to one span that covers all of them, so a position
 //! keeps its spans apart only after [`super::PositionChange::SeparateSkips`].
 
 use std::io::{self, Read, Write};
@@ -62,7 +62,7 @@ impl SkippedSpans {
         }
     }
 
-    /// Writes them for a snapshot of version 10.
+    /// Writes them for a snapshot.
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&[u8::from(self.is_separate)])?;
         write_spans(out, &self.spans)

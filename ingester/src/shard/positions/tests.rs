@@ -1,6 +1,5 @@
 //! The positions of receivers, through the state machine of a shard.
 
-use cluster::ClusterLevel;
 use config::HttpUrl;
 use consensus::StateMachine;
 use model::LabelSet;
@@ -63,7 +62,7 @@ fn a_round_has_what_was_stored_before_it_began() {
 }
 
 #[test]
-fn only_a_shard_with_a_receiver_writes_the_new_snapshot() {
+fn only_a_shard_with_a_receiver_has_positions_in_its_snapshot() {
     let mut shard = start_shard();
     shard.append("live", &[10_100, 8000]);
     let round = begin_round(&mut shard).expect("samples wait").index;
@@ -71,13 +70,34 @@ fn only_a_shard_with_a_receiver_writes_the_new_snapshot() {
     shard.apply(&command(PositionChange::Advance { round, next_ms: Some(TimestampMs(9000)), skipped }));
     shard.append("live", &[10_200]);
     let written = take_snapshot(&mut shard);
-    let refused = TestShard::empty(ClusterLevel(6)).machine.restore(&mut written.as_slice(), &NoFiles);
-    assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 8")));
-    let mut restored = TestShard::empty(ClusterLevel::NEWEST);
+    let mut restored = TestShard::empty();
     restored.machine.restore(&mut written.as_slice(), &NoFiles).expect("as written");
     assert_eq!(*restored.shared.positions.borrow(), *shard.shared.positions.borrow());
     shard.apply(&command(PositionChange::Remove));
     assert_eq!(take_snapshot(&mut shard)[0], 7);
+}
+
+#[test]
+fn stored_snapshots_of_versions_8_to_11_are_read() {
+    let mut shard = start_shard();
+    let written = take_snapshot(&mut shard);
+    shard.apply(&command(PositionChange::Remove));
+    let without_positions = take_snapshot(&mut shard);
+    // The shard has no late head, so only the flags and numbers of late heads follow the positions.
+    let (front, late) = without_positions[1..].split_at(without_positions.len() - 1 - 67);
+    let mut positions = Vec::new();
+    for (version, added) in [
+        (8, &b"\x01\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0far\0\0\0\0"[..]),
+        (9, &[0; 10]),
+        (10, &[0; 9]),
+        (11, &[0; 8]),
+    ] {
+        positions.extend_from_slice(added);
+        let stored = [&[version], front, &positions, late].concat();
+        let mut restored = TestShard::empty();
+        restored.machine.restore(&mut stored.as_slice(), &NoFiles).expect("as specified");
+        assert!(take_snapshot(&mut restored) == written, "version {version}");
+    }
 }
 
 #[test]
@@ -113,8 +133,7 @@ fn the_bytes_stay_as_specified() {
     ] {
         let bytes = [&[1, 13, 0, 0, 0, 0, 0, 0, 0, 0], json.as_bytes()].concat();
         assert_eq!(command(change).encode(), bytes);
-        assert_eq!(ShardCommand::decode(&bytes, ClusterLevel::NEWEST), Ok(command(change)));
-        assert!(ShardCommand::decode(&bytes, ClusterLevel(6)).is_err());
+        assert_eq!(ShardCommand::decode(&bytes), Ok(command(change)));
         positions.apply(5, "far".to_owned(), change);
         let sample = StoredSample { series_hash: 42, time_ms: TimestampMs(8), is_out_of_order: false };
         positions.add_samples(TimestampMs(9), &[sample], 1);
@@ -132,7 +151,7 @@ fn the_bytes_stay_as_specified() {
 }
 
 #[test]
-fn orders_need_their_level_and_survive_a_snapshot() {
+fn orders_survive_a_snapshot() {
     let mut shard = start_shard();
     shard.append("live", &[10_100]);
     begin_round(&mut shard);
@@ -144,12 +163,10 @@ fn orders_need_their_level_and_survive_a_snapshot() {
     ] {
         let bytes = command(change).encode();
         assert_eq!(&bytes[10..], json.as_bytes());
-        assert!(ShardCommand::decode(&bytes, ClusterLevel(7)).is_err());
+        assert_eq!(ShardCommand::decode(&bytes), Ok(command(change)));
         shard.apply(&command(change));
         let written = take_snapshot(&mut shard);
-        let refused = TestShard::empty(ClusterLevel(7)).machine.restore(&mut written.as_slice(), &NoFiles);
-        assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 9")));
-        let mut restored = TestShard::empty(ClusterLevel::NEWEST);
+        let mut restored = TestShard::empty();
         restored.machine.restore(&mut written.as_slice(), &NoFiles).expect("as written");
         assert_eq!(*restored.shared.positions.borrow(), *shard.shared.positions.borrow());
     }
@@ -160,22 +177,19 @@ fn hash_url(text: &str) -> UrlHash {
 }
 
 #[test]
-fn a_url_with_counts_needs_its_level_and_survives_a_snapshot() {
+fn a_url_with_counts_survives_a_snapshot() {
     let mut shard = start_shard();
     let hash = xxhash_rust::xxh3::xxh3_64(b"https://far:9090/write");
     let change =
         PositionChange::ExpectCountsFrom(hash_url("https://user:secret@far:9090/write?token=secret"));
     let bytes = command(change).encode();
     assert_eq!(&bytes[10..], format!(r#"["far",{{"expect_counts_from":{hash}}}]"#).as_bytes());
-    assert_eq!(ShardCommand::decode(&bytes, ClusterLevel(9)), Ok(command(change)));
-    assert!(ShardCommand::decode(&bytes, ClusterLevel(8)).is_err());
+    assert_eq!(ShardCommand::decode(&bytes), Ok(command(change)));
     shard.apply(&command(change));
     let written = take_snapshot(&mut shard);
     let golden = [1, hash].map(u64::to_le_bytes).concat();
     assert!(written.windows(golden.len()).any(|bytes| bytes == golden), "as specified");
-    let refused = TestShard::empty(ClusterLevel(8)).machine.restore(&mut written.as_slice(), &NoFiles);
-    assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 11")));
-    let mut restored = TestShard::empty(ClusterLevel::NEWEST);
+    let mut restored = TestShard::empty();
     restored.machine.restore(&mut written.as_slice(), &NoFiles).expect("as written");
     assert_eq!(*restored.shared.positions.borrow(), *shard.shared.positions.borrow());
 }
@@ -185,17 +199,17 @@ fn counts_bind_every_url_until_one_is_named() {
     let urls = ["http://first/write", "http://second/write", "http://first/other"].map(hash_url);
     let mut positions = SendPositions::default();
     positions.apply(1, "far".to_owned(), PositionChange::Add);
-    for (level, url, entry, expected) in [
-        (7, urls[0], None, [false, false, false]),
-        (8, urls[0], Some(PositionChange::ExpectCounts), [true, true, true]),
-        (8, urls[0], None, [true, true, true]),
-        (9, urls[0], Some(PositionChange::ExpectCountsFrom(urls[0])), [true, false, false]),
-        (9, urls[1], Some(PositionChange::ExpectCountsFrom(urls[1])), [true, true, false]),
-        (9, urls[0], None, [true, true, false]),
+    assert_eq!(urls.map(|url| positions.0["far"].expects_counts_from(url)), [false; 3]);
+    positions.apply(2, "far".to_owned(), PositionChange::ExpectCounts);
+    assert_eq!(urls.map(|url| positions.0["far"].expects_counts_from(url)), [true; 3]);
+    for (url, entry, expected) in [
+        (urls[0], Some(PositionChange::ExpectCountsFrom(urls[0])), [true, false, false]),
+        (urls[1], Some(PositionChange::ExpectCountsFrom(urls[1])), [true, true, false]),
+        (urls[0], None, [true, true, false]),
     ] {
-        assert_eq!(positions.0["far"].plan_counts_entry(url, ClusterLevel(level)), entry);
+        assert_eq!(positions.0["far"].plan_counts_entry(url), entry);
         if let Some(change) = entry {
-            positions.apply(2, "far".to_owned(), change);
+            positions.apply(3, "far".to_owned(), change);
         }
         assert_eq!(urls.map(|url| positions.0["far"].expects_counts_from(url)), expected, "{entry:?}");
     }
@@ -260,7 +274,7 @@ fn a_ninth_skipped_span_joins_the_nearest_two() {
 }
 
 #[test]
-fn an_acknowledgement_needs_its_level_and_survives_a_snapshot() {
+fn an_acknowledgement_survives_a_snapshot() {
     let mut shard = start_shard();
     shard.append("live", &[10_100, 10_900]);
     let round = begin_round(&mut shard).expect("samples wait").index;
@@ -275,17 +289,14 @@ fn an_acknowledgement_needs_its_level_and_survives_a_snapshot() {
     ] {
         let bytes = command(change).encode();
         assert_eq!(&bytes[10..], json.as_bytes());
-        assert_eq!(ShardCommand::decode(&bytes, ClusterLevel(9)), Ok(command(change)));
-        assert!(ShardCommand::decode(&bytes, ClusterLevel(8)).is_err());
+        assert_eq!(ShardCommand::decode(&bytes), Ok(command(change)));
         shard.apply(&command(change));
     }
     let written = take_snapshot(&mut shard);
     let numbers = [2, 10_100, 10_199, 10_801, 10_900].map(i64::to_le_bytes).concat();
     let golden = [vec![1], numbers].concat();
     assert!(written.windows(golden.len()).any(|bytes| bytes == golden), "as specified");
-    let refused = TestShard::empty(ClusterLevel(8)).machine.restore(&mut written.as_slice(), &NoFiles);
-    assert!(refused.is_err_and(|error| error.to_string().contains("unknown format 10")));
-    let mut restored = TestShard::empty(ClusterLevel::NEWEST);
+    let mut restored = TestShard::empty();
     restored.machine.restore(&mut written.as_slice(), &NoFiles).expect("as written");
     assert_eq!(*restored.shared.positions.borrow(), *shard.shared.positions.borrow());
 }

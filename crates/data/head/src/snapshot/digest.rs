@@ -16,9 +16,9 @@ use super::frame::{FrameKind, FrameReader};
 use super::read::read_segment;
 use super::slot::{PairTable, SeriesRecord};
 use crate::HeadError;
-use crate::chunk_log;
-use crate::chunk_table::SealedChunk;
-use crate::spool::SealedFile;
+use crate::series::chunk_log;
+use crate::series::chunk_table::SealedChunk;
+use crate::series::spool::SealedFile;
 
 /// The digest of a head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

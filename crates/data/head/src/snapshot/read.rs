@@ -12,10 +12,10 @@ use roaring::RoaringBitmap;
 use super::fields::FieldReader;
 use super::frame::{FrameKind, FrameReader};
 use super::slot::{PairTable, SeriesRecord};
-use crate::chunk_log::{self, ChunkLog};
-use crate::late::LateSamples;
 use crate::series::MemSeries;
-use crate::spool::{ChunkSpool, SealedFile};
+use crate::series::chunk_log::{self, ChunkLog};
+use crate::series::late::LateSamples;
+use crate::series::spool::{ChunkSpool, SealedFile};
 use crate::state::HeadState;
 use crate::{Head, HeadConfig, HeadError};
 

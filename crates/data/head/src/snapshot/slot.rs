@@ -8,10 +8,10 @@ use model::Samples;
 
 use super::fields::{FieldReader, push_bytes, push_field, push_u32};
 use super::frame::{FrameKind, FrameWriter};
-use crate::chunk_log;
 use crate::index::HeadIndex;
-use crate::late::LateSamples;
 use crate::series::MemSeries;
+use crate::series::chunk_log;
+use crate::series::late::LateSamples;
 
 const SLOT_FREE: u8 = 0;
 const SLOT_SERIES: u8 = 1;

@@ -6,13 +6,13 @@ use model::{DeltaMark, LabelSet, SampleValue, SeriesRef, TimeRange, TimestampMs}
 
 use super::HeadState;
 use crate::HeadConfig;
-use crate::chunk_log::ChunkStore;
-use crate::deltas::IncomingDelta;
-use crate::handoff::{HandoffSample, HandoffSeries};
-use crate::journal::StoredSample;
+use crate::apply::deltas::IncomingDelta;
+use crate::apply::handoff::{HandoffSample, HandoffSeries};
+use crate::apply::journal::StoredSample;
 use crate::limits::{HeadLimits, OmittedSeries, SeriesOmission};
-use crate::schedule::FirstChunk;
 use crate::series::MemSeries;
+use crate::series::chunk_log::ChunkStore;
+use crate::series::schedule::FirstChunk;
 
 /// The outcome of one sample.
 pub(crate) enum SampleVerdict {

@@ -8,9 +8,10 @@ use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
 use super::HeadState;
-use crate::label_table::LabelTable;
+use crate::HeadError;
+use crate::index::matching;
 use crate::limits::FULL_METADATA_BYTES_MAX;
-use crate::{HeadError, matching};
+use crate::read::label_table::LabelTable;
 
 impl HeadState {
     /// Does what [`crate::Head::delete`] describes.

@@ -120,7 +120,7 @@ fn equal_deltas_of_two_pods_count_and_their_retries_do_not() {
 fn a_retry_counts_once_across_the_raise_of_the_level() {
     let head = head(NOW_MS);
     assert_eq!(add(&head, None, 5000).accepted, 1);
-    assert_eq!(add(&head, None, 5000).repeated_deltas, 0, "an older writer could not read the outcome");
+    assert_eq!(add(&head, None, 5000).repeated_deltas, 0, "only deltas with an origin are counted");
     assert_eq!(add(&head, from_pod(1), 5000).duplicate, 1);
     head.cut(TimestampMs(10_000));
     assert_eq!(add(&head, from_pod(1), 5000).duplicate, 1);

@@ -8,9 +8,9 @@ use model::{LabelSet, Matcher, TimeRange};
 use roaring::RoaringBitmap;
 
 use crate::index::HeadIndex;
-use crate::look::{ReadStopped, STEP_ITEMS, SteppedView};
+use crate::read::look::{ReadStopped, STEP_ITEMS, SteppedView};
+use crate::read::selected_labels::{CopiedLabels, UnsortedLabels};
 use crate::read::{RESULTS_MAX, find_listed};
-use crate::selected_labels::{CopiedLabels, UnsortedLabels};
 use crate::{Head, HeadError};
 
 /// The size of a label set in a collection, besides its bytes.

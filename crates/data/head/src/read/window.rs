@@ -6,8 +6,8 @@
 use model::{BlockRange, SeriesRef, TimeRange, TimeRanges, TimestampMs};
 use parking_lot::RwLockReadGuard;
 
-use crate::label_table::LabelTable;
-use crate::selection::{COPY_SLICE_SERIES, COPY_STEP_SERIES};
+use crate::read::label_table::LabelTable;
+use crate::read::selection::{COPY_SLICE_SERIES, COPY_STEP_SERIES};
 use crate::series::ChunkCopies;
 use crate::{Head, HeadSeries};
 

@@ -8,6 +8,7 @@
 //!
 //! Not here: blocks. An exemplar is gone once it is evicted.
 
+mod blocks;
 mod queues;
 
 use std::collections::{HashMap, HashSet};
@@ -15,8 +16,8 @@ use std::collections::{HashMap, HashSet};
 use batch::owners::{exemplar_owner, unmarked_exemplar};
 use model::{Exemplar, LabelSet, SeriesExemplars, TimeRange};
 
+use self::blocks::SharedBlocks;
 use self::queues::OwnerQueues;
-use crate::blocks::SharedBlocks;
 
 /// How many exemplars of a series are compared with one that is out of order, since apply must stay quick.
 const SEARCHED_MAX: usize = 64;

@@ -5,7 +5,7 @@
 use model::{LabelSet, SeriesRef, TimeRange, TimestampMs};
 
 use crate::read::check_fresh;
-use crate::selection::{COPY_SLICE_SERIES, COPY_STEP_SERIES};
+use crate::read::selection::{COPY_SLICE_SERIES, COPY_STEP_SERIES};
 use crate::series::ChunkCopies;
 use crate::{Head, HeadError, HeadSeries};
 

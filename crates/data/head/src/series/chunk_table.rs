@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use model::TimestampMs;
 
-use crate::spool::{ChunkSpool, SpoolLocation};
+use crate::series::spool::{ChunkSpool, SpoolLocation};
 
 /// Bits of a packed row's fields: its start, until the year 2527; its span, 18 hours; segment and offset; and its size, which
 /// leaves 1 KiB for the length.

@@ -1,6 +1,6 @@
 //! Decides after how many samples a series seals its first chunk, and the later ones.
 
-use crate::chunk_log::CHUNK_SAMPLES;
+use crate::series::chunk_log::CHUNK_SAMPLES;
 
 /// This many neighbouring slots seal together. Their chunks then lie together in the spool, so that reading a window in the
 /// order of slots maps few of its pages at a time.

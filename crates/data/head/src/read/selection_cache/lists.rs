@@ -6,7 +6,7 @@ use memory::{MemoryReservation, QueryMemory};
 use model::{LabelSet, Matcher, TimeRange};
 
 use super::{CachedSelector, SelectionCache, SelectorKey};
-use crate::look::STEP_ITEMS;
+use crate::read::look::STEP_ITEMS;
 use crate::read::{VALUE_OVERHEAD_BYTES, has_samples_in, is_listed};
 use crate::state::HeadState;
 use crate::{Head, HeadError, SeriesList};

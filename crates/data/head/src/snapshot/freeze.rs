@@ -16,14 +16,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::Head;
-use crate::exemplars::ExemplarRing;
 use crate::index::HeadIndex;
-use crate::metadata::MetadataTable;
 use crate::series::MemSeries;
+use crate::series::spool::SealedFile;
 use crate::snapshot::SnapshotWriter;
-use crate::spool::SealedFile;
 use crate::state::HeadState;
-use crate::tombstones::HeadTombstones;
+use crate::state::exemplars::ExemplarRing;
+use crate::state::metadata::MetadataTable;
+use crate::state::tombstones::HeadTombstones;
 
 /// How many slots are copied in one step: some tens of microseconds.
 const STEP_SLOTS: u32 = 128;

@@ -123,7 +123,9 @@ mod tests {
     use model::{LabelSet, Matcher, TimestampMs};
 
     use super::*;
-    use crate::{HeadConfig, cardinality, matching};
+    use crate::HeadConfig;
+    use crate::index::matching;
+    use crate::read::cardinality;
 
     const SERIES: usize = 3 * STEP_ITEMS;
 

@@ -7,7 +7,7 @@ use model::{SeriesCardinality, TimeRange};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::index::HeadIndex;
-use crate::look::{ReadStopped, STEP_ITEMS, SteppedView, ViewInvalidated};
+use crate::read::look::{ReadStopped, STEP_ITEMS, SteppedView, ViewInvalidated};
 use crate::series::MemSeries;
 use crate::state::HeadState;
 use crate::{Head, HeadError};

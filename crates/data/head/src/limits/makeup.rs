@@ -7,8 +7,8 @@ use model::labels::METRIC_NAME;
 use roaring::RoaringBitmap;
 
 use crate::Head;
-use crate::cardinality::{count_name, keep_largest, named};
-use crate::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
+use crate::read::cardinality::{count_name, keep_largest, named};
+use crate::read::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
 
 /// Maximum number of series examined per value: enough to find anything that makes up 1 % of them.
 const SERIES_MAX: u64 = 8192;

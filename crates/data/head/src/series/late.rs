@@ -5,8 +5,8 @@
 
 use model::{SampleValue, Samples, TimestampMs};
 
-use crate::chunk_log::{ChunkLog, ChunkStore};
-use crate::spool::ChunkSpool;
+use crate::series::chunk_log::{ChunkLog, ChunkStore};
+use crate::series::spool::ChunkSpool;
 
 /// How many samples wait in the buffer before they are sealed.
 const BUFFER_SAMPLES_MAX: usize = 32;

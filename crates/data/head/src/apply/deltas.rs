@@ -17,7 +17,7 @@ use batch::{DeltaOrigin, ExistingSample, RefusalKind};
 use model::histogram::EXPONENTIAL_SCHEMA_MIN;
 use model::{DeltaMark, FloatHistogram, SampleValue, Samples, SeriesRef, TimeRange, TimestampMs};
 
-use crate::recent_deltas::{fingerprint, fingerprint_with_origin};
+use crate::apply::recent_deltas::{fingerprint, fingerprint_with_origin};
 use crate::series::ChunkCopies;
 use crate::state::{HeadState, SampleVerdict};
 

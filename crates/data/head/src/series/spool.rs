@@ -20,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::map::MappedFile;
+use crate::series::map::MappedFile;
 
 /// How large a segment is, unless one chunk is larger: small enough that writing one costs apply half a millisecond.
 const SEGMENT_BYTES: usize = 1 << 20;

@@ -17,9 +17,10 @@ use parking_lot::Mutex;
 use roaring::RoaringBitmap;
 
 use self::lists::ValuesVersion;
-use crate::look::SteppedView as _;
-use crate::selected_labels::{CopiedLabels, SelectedLabels};
-use crate::{Head, HeadError, HeadSelection, matching};
+use crate::index::matching;
+use crate::read::look::SteppedView as _;
+use crate::read::selected_labels::{CopiedLabels, SelectedLabels};
+use crate::{Head, HeadError, HeadSelection};
 
 /// One selector takes at most one in this many bytes of the cache.
 const SELECTOR_SHARE: u64 = 2;

@@ -12,8 +12,8 @@ use model::Matcher;
 use roaring::RoaringBitmap;
 
 use crate::index::HeadIndex;
-use crate::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
-use crate::slots::SeriesSlots;
+use crate::read::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
+use crate::state::slots::SeriesSlots;
 
 /// What a matcher does with the series of some pairs.
 enum MatchStep<'a> {

@@ -15,9 +15,9 @@ use model::{LabelSet, Matcher, TimeRange, TimeRanges, TimestampMs};
 use parking_lot::RwLockReadGuard;
 
 use crate::read::check_fresh;
-use crate::selected_labels::{CopiedLabels, SelectedLabels};
+use crate::read::selected_labels::{CopiedLabels, SelectedLabels};
+use crate::read::series_list::LABEL_SET_OVERHEAD_BYTES;
 use crate::series::{ChunkCopies, MemSeries};
-use crate::series_list::LABEL_SET_OVERHEAD_BYTES;
 use crate::state::HeadState;
 use crate::{Head, HeadError};
 

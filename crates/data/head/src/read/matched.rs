@@ -5,12 +5,13 @@ use std::sync::Arc;
 use model::{Matcher, SeriesRef, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
-use crate::label_table::LabelTable;
-use crate::look::SteppedView;
-use crate::selection::COPY_STEP_SERIES;
+use crate::index::matching;
+use crate::read::label_table::LabelTable;
+use crate::read::look::SteppedView;
+use crate::read::selection::COPY_STEP_SERIES;
 use crate::series::ChunkCopies;
-use crate::tombstones::HeadTombstones;
-use crate::{Head, HeadError, HeadSeries, matching};
+use crate::state::tombstones::HeadTombstones;
+use crate::{Head, HeadError, HeadSeries};
 
 /// The ranges that were deleted in a head at one moment.
 #[derive(Clone, Debug, Default)]

@@ -12,7 +12,7 @@ use batch::{AppendBatch, BatchOutcome, RefusalKind};
 use model::{LabelSet, SeriesRef, TimestampMs};
 
 use crate::Head;
-use crate::batch_metrics::resolve;
+use crate::apply::batch_metrics::resolve;
 use crate::index::HeadIndex;
 use crate::limits::HeadLimits;
 use crate::series::MemSeries;

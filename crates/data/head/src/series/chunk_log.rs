@@ -9,8 +9,8 @@ use std::ops::Range;
 use chunk::{ChunkError, encode_run, runs};
 use model::{SampleValue, Samples, TimestampMs};
 
-use crate::chunk_table::{ChunkTable, SealedChunk};
-use crate::spool::{ChunkSpool, SpoolLocation};
+use crate::series::chunk_table::{ChunkTable, SealedChunk};
+use crate::series::spool::{ChunkSpool, SpoolLocation};
 
 /// Maximum number of samples a sealed chunk of the head holds; Prometheus's number, so that boundaries look familiar.
 pub(crate) const CHUNK_SAMPLES: usize = 120;

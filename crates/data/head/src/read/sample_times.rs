@@ -4,10 +4,11 @@ use memory::MemoryReservation;
 use model::{LabelSet, Matcher, SeriesRef, TimeRange, TimestampMs};
 use roaring::RoaringBitmap;
 
-use crate::label_table::LabelTable;
-use crate::look::{STEP_ITEMS, SteppedView};
+use crate::index::matching;
+use crate::read::label_table::LabelTable;
+use crate::read::look::{STEP_ITEMS, SteppedView};
 use crate::state::HeadState;
-use crate::{Head, HeadError, matching};
+use crate::{Head, HeadError};
 
 /// The most series that one call returns.
 const SERIES_MAX: usize = 500_000;

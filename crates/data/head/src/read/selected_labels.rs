@@ -6,10 +6,11 @@ use memory::{MemoryReservation, QueryMemory};
 use model::{LabelSet, Matcher, SeriesRef};
 use roaring::RoaringBitmap;
 
-use crate::label_table::LabelTable;
-use crate::look::{ReadStopped, STEP_ITEMS, SteppedView};
-use crate::selection_cache::SortedSeries;
-use crate::{Head, HeadError, matching};
+use crate::index::matching;
+use crate::read::label_table::LabelTable;
+use crate::read::look::{ReadStopped, STEP_ITEMS, SteppedView};
+use crate::read::selection_cache::SortedSeries;
+use crate::{Head, HeadError};
 
 /// The labels and refs of series as they were copied under the lock, in no order.
 pub(crate) struct UnsortedLabels {
