@@ -16,12 +16,10 @@
 
 use std::sync::Arc;
 
-use block::{
-    BlockError, BlockFormat, DownsampleSpec, MergeOutput, MergedBlock, RangeReader, SplitLimits, StoredBlock,
-};
+use block::{BlockError, DownsampleSpec, MergeOutput, MergedBlock, RangeReader, SplitLimits, StoredBlock};
 use cluster::{
-    BadBlock, BlockState, Catalogue, ClusterLevel, ControlCommand, ControlResponse, ControlState,
-    DownsamplingOrder, JobDelete, JobId, JobOrder, StateError,
+    BadBlock, BlockState, Catalogue, ControlCommand, ControlResponse, ControlState, DownsamplingOrder,
+    JobDelete, JobId, JobOrder, StateError,
 };
 use model::{BlockId, BlockMeta, Epoch, ErrorKind, SortRange, TimestampMs};
 use session::{KnownSession, LiveMembership, SessionError};
@@ -279,18 +277,13 @@ impl MergeWorker {
             entry.map(|entry| entry.meta.clone()).ok_or(CompactorError::InputGone { block: *id })
         };
         let metas: Vec<BlockMeta> = claim.order.inputs.iter().map(meta).collect::<Result<_, _>>()?;
-        let format = if state.level >= ClusterLevel::BLOCK_SUMMARIES {
-            BlockFormat::WithSummaries
-        } else {
-            BlockFormat::Original
-        };
         if claim.order.downsample.is_some() {
             // Downsampling never enlarges a block.
             let sort_range =
                 metas.iter().map(|meta| meta.sort_range.clone()).reduce(|all, one| all.hull(&one));
             let id = claim.outputs[0];
             let level = claim.order.level;
-            let output = MergeOutput { id, level, sort_range: sort_range.unwrap_or_default(), format };
+            let output = MergeOutput { id, level, sort_range: sort_range.unwrap_or_default() };
             return Ok(vec![(output, metas)]);
         }
         let limits = SplitLimits { parts: claim.outputs.len(), ..self.config.split };
@@ -298,7 +291,7 @@ impl MergeWorker {
         let ranges = ranges.map_err(|source| CompactorError::Merge { job: claim.job, source })?;
         let part = |(sort_range, id): (SortRange, &BlockId)| {
             let inputs = metas.iter().filter(|meta| meta.sort_range.overlaps(&sort_range)).cloned().collect();
-            (MergeOutput { id: *id, level: claim.order.level, sort_range, format }, inputs)
+            (MergeOutput { id: *id, level: claim.order.level, sort_range }, inputs)
         };
         Ok(ranges.into_iter().zip(&claim.outputs).map(part).collect())
     }

@@ -94,7 +94,7 @@ mod tests {
 
     /// Creates the state of a bootstrapped cluster.
     pub(super) fn empty_state() -> ControlState {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         let settings = cluster::ClusterSettings {
             name: "test".into(),
             uuid: String::new(),
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(by_time(&state, i64::MAX, 150), ids(&[]));
         assert_eq!(by_time(&state, i64::MAX, 100), ids(&[1]));
         assert_eq!(by_time(&state, i64::MAX, 1), ids(&[1]));
-        assert_eq!(by_time(&ControlState::default(), i64::MAX, 1), ids(&[]));
+        assert_eq!(by_time(&ControlState::newest(), i64::MAX, 1), ids(&[]));
     }
 
     #[test]

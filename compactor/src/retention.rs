@@ -5,8 +5,8 @@ use std::time::Duration;
 use alerts::Alarm;
 use block::BlockError;
 use cluster::{
-    BlockState, Catalogue, ClusterLevel, ClusterRetention, ControlCommand, ControlState, HistoryChange,
-    LeaseFence, RetentionRules,
+    BlockState, Catalogue, ClusterRetention, ControlCommand, ControlState, HistoryChange, LeaseFence,
+    RetentionRules,
 };
 use futures::{FutureExt, StreamExt, stream};
 use model::time::format_duration_ms;
@@ -145,10 +145,6 @@ impl RetentionWorker {
 
     /// Runs one round after the other.
     async fn work(&self, fence: &LeaseFence) {
-        let needed = ClusterLevel::SELECTOR_RETENTION;
-        if !self.config.selector_rules.is_empty() && self.session.state().level < needed {
-            warn!(%needed, "retention rules wait for a higher cluster level; see norn admin level");
-        }
         let mut states = self.session.watch();
         let mut alarm =
             self.session.alarm_check(Alarm::DeletionsFailing, self.config.interval * ROUNDS_BEFORE_ALARM);
@@ -169,10 +165,9 @@ impl RetentionWorker {
                     warn!(error = service::chain(&error), "retention round failed; retrying");
                 }
             }
-            // A higher level lets the retention be set, and the effect of a new retention must show in the metrics at once.
+            // The effect of a new retention must show in the metrics at once.
             let changed = states.wait_for(|state| {
-                state.level != seen.level
-                    || state.retention != seen.retention
+                state.retention != seen.retention
                     || state.catalogue.selector_retention() != seen.catalogue.selector_retention()
             });
             tokio::select! {

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{BadBlock, BlockState, ClusterLevel, ControlCommand, HistoryChange, LeaseFence};
+use cluster::{BadBlock, BlockState, ControlCommand, HistoryChange, LeaseFence};
 use model::{BlockId, BlockMeta, TimestampMs};
 use session::KnownSession;
 use tokio_util::sync::CancellationToken;
@@ -53,7 +53,7 @@ impl ScrubWorker {
                 let Some(fence) = held_fence(&self.session, &state) else { break };
                 let entry = state.catalogue.get(id).filter(|entry| entry.state == BlockState::Active);
                 let Some(entry) = entry.filter(|entry| entry.quarantined.is_none()) else { continue };
-                if let Err(failure) = self.scrub(&entry.meta, state.level, fence).await {
+                if let Err(failure) = self.scrub(&entry.meta, fence).await {
                     self.metrics.failures.inc();
                     warn!(block = %id, error = service::chain(&failure), "cannot scrub a block; retrying");
                     due.insert(id);
@@ -63,12 +63,7 @@ impl ScrubWorker {
         }
     }
 
-    async fn scrub(
-        &self,
-        meta: &BlockMeta,
-        level: ClusterLevel,
-        fence: LeaseFence,
-    ) -> Result<(), CompactorError> {
+    async fn scrub(&self, meta: &BlockMeta, fence: LeaseFence) -> Result<(), CompactorError> {
         let reader = self.config.open_reader();
         let found = block::verify(&reader, meta, &|_| {}).await;
         let found =
@@ -78,9 +73,6 @@ impl ScrubWorker {
         let Some(error) = found.errors.first() else { return Ok(()) };
         self.metrics.damaged.inc();
         error!(block = %meta.id, error_count = found.errors.len(), %error, "the scrub found a damaged block; restore its objects");
-        if level < ClusterLevel::UNDO {
-            return Ok(());
-        }
         let change =
             HistoryChange::Quarantine { bad: BadBlock { id: meta.id, reason: error.to_string() }, fence };
         let reported = self.session.propose(&ControlCommand::ChangeHistory { change }).await;

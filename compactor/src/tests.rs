@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{
-    BlockState, ClusterLevel, ControlCommand, ControlResponse, ControlState, LeaseFence, MemberRole,
-    SelectorRule,
+    BlockState, ControlCommand, ControlResponse, ControlState, LeaseFence, MemberRole, SelectorRule,
 };
 use model::{BlockId, BlockMeta, BlockRange, NodeId, ObjectMeta, ShardId, TimestampMs};
 use object_store::local::LocalFileSystem;
@@ -176,7 +175,6 @@ async fn old_blocks_are_tombstoned_and_keep_their_objects_for_the_delay() {
 #[tokio::test]
 async fn a_corrected_retention_revives_blocks() {
     let bench = RetentionBench::new();
-    bench.control.raise_level();
     let old = bench.publish(1, 3 * HOUR);
     bench.publish(2, Duration::ZERO);
     let typo = CompactorConfig { deletion_delay: Duration::ZERO, ..bench.config(Some(HOUR)) };
@@ -190,38 +188,29 @@ async fn a_corrected_retention_revives_blocks() {
 }
 
 #[tokio::test]
-async fn a_typo_raises_an_alarm_and_a_rollback_to_no_setting_undoes_it_at_each_level() {
+async fn a_typo_raises_an_alarm_and_a_rollback_to_no_setting_undoes_it() {
     const ALARM: &str = "norn_alarm_causes{alarm=\"NornRetentionDroppedMuch\"}";
-    for level in ClusterLevel::UNDO.0..=ClusterLevel::NEWEST.0 {
-        let bench = RetentionBench::new();
-        bench.control.apply(ControlCommand::RaiseLevel {
-            level: ClusterLevel(level),
-            release: String::new(),
-            newest_member: model::Epoch(u64::MAX),
-        });
-        bench.publish(1, 3 * HOUR);
-        bench.publish(2, Duration::ZERO);
-        let unset = CompactorConfig { retention: ConfiguredRetention::default(), ..bench.config(None) };
-        let context = bench.start("c-0", unset.clone()).await;
-        let first = bench.control.wait(|state| state.retention.is_some()).await;
-        assert_eq!(first.level, ClusterLevel(level));
-        stop(context).await;
-        let context = bench.start("c-0", bench.config(Some(HOUR))).await;
-        until_metric(&context, &format!("{ALARM} 1\n")).await;
-        assert_eq!(blocks(&bench.control.state()), [(1, false), (2, true)]);
-        stop(context).await;
-        let context = bench.start("c-0", unset).await;
-        let state = bench.control.wait(|state| blocks(state) == [(1, true), (2, true)]).await;
-        assert_eq!(state.retention.map(|set| set.rules), first.retention.map(|set| set.rules));
-        until_metric(&context, &format!("{ALARM} 0\n")).await;
-        stop(context).await;
-    }
+    let bench = RetentionBench::new();
+    bench.publish(1, 3 * HOUR);
+    bench.publish(2, Duration::ZERO);
+    let unset = CompactorConfig { retention: ConfiguredRetention::default(), ..bench.config(None) };
+    let context = bench.start("c-0", unset.clone()).await;
+    let first = bench.control.wait(|state| state.retention.is_some()).await;
+    stop(context).await;
+    let context = bench.start("c-0", bench.config(Some(HOUR))).await;
+    until_metric(&context, &format!("{ALARM} 1\n")).await;
+    assert_eq!(blocks(&bench.control.state()), [(1, false), (2, true)]);
+    stop(context).await;
+    let context = bench.start("c-0", unset).await;
+    let state = bench.control.wait(|state| blocks(state) == [(1, true), (2, true)]).await;
+    assert_eq!(state.retention.map(|set| set.rules), first.retention.map(|set| set.rules));
+    until_metric(&context, &format!("{ALARM} 0\n")).await;
+    stop(context).await;
 }
 
 #[tokio::test]
 async fn a_compactor_without_a_setting_undoes_nothing_without_a_majority() {
     let bench = RetentionBench::new();
-    bench.control.raise_level();
     bench.publish(1, 3 * HOUR);
     bench.publish(2, Duration::ZERO);
     let context = bench.start("c-0", bench.config(Some(4 * HOUR))).await;
@@ -306,7 +295,6 @@ async fn one_compactor_works_and_another_takes_over() {
 #[tokio::test]
 async fn a_shorter_retention_waits_for_a_majority_and_keeps_its_undo_window() {
     let bench = RetentionBench::new();
-    bench.control.raise_level();
     let old = bench.publish(1, 3 * HOUR);
     bench.publish(2, Duration::ZERO);
     let selector_rules = vec![SelectorRule { matchers: Vec::new(), keep_ms: Some(60_000) }];
@@ -335,7 +323,6 @@ async fn a_shorter_retention_waits_for_a_majority_and_keeps_its_undo_window() {
 #[tokio::test]
 async fn a_stale_compactor_with_the_lease_lifts_no_limit() {
     let bench = RetentionBench::new();
-    bench.control.raise_level();
     bench.publish(1, Duration::ZERO);
     let first = bench.start("c-0", bench.config(Some(HOUR))).await;
     let in_force = bench.control.wait(|state| state.retention.is_some()).await.retention;

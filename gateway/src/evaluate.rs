@@ -71,7 +71,7 @@ impl BlocksOfRequest {
             selection.run(&self.blocks, &self.error_mapper, requested, memory).await?;
         // The querier compares the forms from all peers, to detect a series of which another peer holds a part.
         if let Some(form) = self.external.form_of(series.iter().map(|series| &series.labels))? {
-            self.forms.add(request, form)?;
+            self.forms.add(request, form);
         }
         let part = |BlockSeries { labels, chunks }| PartSeries { labels, chunks };
         let parts: Vec<PartSeries> = series.into_iter().map(part).collect();

@@ -179,11 +179,10 @@ impl StoreService {
     }
 
     async fn evaluate_frames(&self, request: EvaluateRequest) -> Result<EvaluateStream, Status> {
-        let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels, compares_forms } =
-            request;
+        let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels, .. } = request;
         let former = former_labels.into_iter().map(|label| (label.name, label.value));
         let reader = reader_from_wire(scope.as_ref());
-        let forms = Arc::new(FormReport::new(compares_forms));
+        let forms = Arc::new(FormReport::default());
         let data = BlocksOfRequest {
             requested: self.resolve_blocks(scope).await?,
             blocks: Arc::clone(&self.blocks),

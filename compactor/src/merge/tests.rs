@@ -301,24 +301,20 @@ async fn days_are_made_of_parts_part_by_part() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_day_keeps_the_format_of_earlier_releases_until_the_cluster_reads_summaries() {
+async fn a_merged_day_has_summaries() {
     let mut bench = MergeBench::new();
     let compactor = bench.worker("c-0").await;
-    for (shard, level, format) in [(1, ClusterLevel(8), "1"), (2, ClusterLevel::BLOCK_SUMMARIES, "2")] {
-        let newest_member = Epoch(u64::MAX);
-        bench.control.apply(ControlCommand::RaiseLevel { level, release: String::new(), newest_member });
-        for window in 0..12 {
-            bench.publish(shard, window).await;
-        }
-        let version = bench.control.state().version;
-        let mut states = compactor.merger.session.watch();
-        states.wait_for(|state| state.version >= version).await.expect("the session lives");
-        let claim = compactor.claim_first(&bench).await;
-        let merged = compactor.run_until(&claim, JobProgress::Commit).await;
-        let meta = &merged[0].meta;
-        let found = block::inspect(&*compactor.merger.reader(), meta).await.expect("undamaged");
-        assert_eq!((meta.level, found.chunks.key_values[0].1.as_str()), (2, format), "level {level}");
+    for window in 0..12 {
+        bench.publish(1, window).await;
     }
+    let version = bench.control.state().version;
+    let mut states = compactor.merger.session.watch();
+    states.wait_for(|state| state.version >= version).await.expect("the session lives");
+    let claim = compactor.claim_first(&bench).await;
+    let merged = compactor.run_until(&claim, JobProgress::Commit).await;
+    let meta = &merged[0].meta;
+    let found = block::inspect(&*compactor.merger.reader(), meta).await.expect("undamaged");
+    assert_eq!((meta.level, found.chunks.key_values[0].1.as_str()), (2, "2"));
     stop(compactor.context).await;
 }
 

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{
-    BlockEntry, BlockState, Catalogue, ClusterLevel, ControlCommand, ControlState, ExpiryOrder,
-    HistoryChange, JobOrder, LeaseFence, SelectorRetention, SelectorRule,
+    BlockEntry, BlockState, Catalogue, ControlCommand, ControlState, ExpiryOrder, HistoryChange, JobOrder,
+    LeaseFence, SelectorRetention, SelectorRule,
 };
 use model::{BlockId, ShardId, TimestampMs};
 
@@ -21,9 +21,7 @@ pub fn selector_rules_change(
     fence: &LeaseFence,
 ) -> Option<ControlCommand> {
     let labels = state.settings.as_ref()?.delete_labels();
-    if state.level < ClusterLevel::SELECTOR_RETENTION
-        || state.catalogue.has_selector_rules(rules, labels.as_ref())
-    {
+    if state.catalogue.has_selector_rules(rules, labels.as_ref()) {
         return None;
     }
     let from_ms = now_ms.saturating_add(SelectorRetention::WAIT_MS);

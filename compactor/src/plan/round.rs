@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::{ClusterLevel, ControlCommand, ControlState, HistoryChange, LeaseFence};
+use cluster::{ControlCommand, ControlState, HistoryChange, LeaseFence};
 use model::{BlockId, TimestampMs};
 
 use super::{ConfiguredRetention, discarded, expired};
@@ -37,7 +37,7 @@ pub fn retention_round(
     };
     let mut commands = Vec::new();
     let is_set = state.retention.is_some_and(|set| set.rules == rules && set.undo_ms == undo_ms);
-    if state.level >= ClusterLevel::UNDO && !is_set {
+    if !is_set {
         let change = HistoryChange::SetRetention { rules, undo_ms, at_ms: now_ms, fence: fence.clone() };
         commands.push(ControlCommand::ChangeHistory { change });
     }
@@ -64,10 +64,6 @@ pub fn retention_round(
         by_reason.insert(format!("beyond the {bytes} bytes that blocks may take"), expired.by_size);
     }
     for (reason, ids) in by_reason {
-        if state.level < ClusterLevel::RETIRED_BLOCKS {
-            commands.extend(tombstones(&ids, &reason, now_ms, fence));
-            continue;
-        }
         commands.extend(ids.chunks(COMMAND_BLOCKS_MAX).map(|ids| ControlCommand::RetireBlocks {
             ids: ids.to_vec(),
             at_ms: now_ms,

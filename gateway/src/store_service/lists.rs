@@ -96,7 +96,7 @@ impl StoreService {
         Ok(StringsResponse::new(&values, form, Vec::new()))
     }
 
-    /// Lists series in one message, as queriers ask for them below cluster level 6.
+    /// Lists series in one message.
     pub(super) async fn list_series(&self, request: LabelsRequest) -> Result<SeriesResponse, Status> {
         let form = request.form();
         let (series, memory) = self.gather(request, &SERIES).await?;

@@ -41,7 +41,6 @@ impl MergeBench {
 async fn a_compactor_killed_at_any_step_removes_exactly_the_expired_series_and_all_come_back() {
     for reached in [JobProgress::Claim, JobProgress::Parts(0), JobProgress::Parts(1), JobProgress::Commit] {
         let mut bench = MergeBench::new();
-        bench.control.raise_level();
         // Too far apart, or in too new a window, to be merged.
         for window in [0, 20, 40] {
             bench.publish(1, window).await;

@@ -218,15 +218,12 @@ fn an_undo_does_not_bring_back_what_was_deleted_meanwhile() {
 }
 
 #[test]
-fn rules_are_set_at_their_level_and_again_for_new_external_labels() {
+fn rules_are_set_once_and_again_for_new_external_labels() {
     let mut bench = HistoryBench::new();
     let configured = rules(&[("debug", 30)]);
     let change =
         |bench: &HistoryBench, rules| selector_rules_change(&bench.state, rules, NOW_MS, &bench.fence);
     assert_eq!(change(&bench, &[]), None, "without rules nothing is stored");
-    bench.state.level = ClusterLevel(3);
-    assert_eq!(change(&bench, &configured), None);
-    bench.state.level = ClusterLevel::NEWEST;
     bench.set_rules(&[("debug", 30)]);
     assert_eq!(change(&bench, &configured), None);
     let settings = std::sync::Arc::make_mut(bench.state.settings.as_mut().expect("it is founded"));

@@ -1,7 +1,7 @@
 //! Takes over a block that an earlier leader has uploaded, but not published.
 //!
 //! Every replica writes the same `chunks.parquet` for a window. Their `series.parquet` may differ: it has the metadata of metrics as
-//! the head knew it at the time, and its encoding depends on the release and the cluster level. Any of them is right.
+//! the head knew it at the time, and its encoding depends on the release. Any of them is right.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -29,7 +29,7 @@ use crate::layout::{self, BlockFormat, BlockIdentity, BlockStats};
 use crate::merge::MergedBlock;
 use crate::order::{LabelTable, LabelTableBuilder};
 use crate::reader::BlockSeries;
-use crate::series::{self, DictionaryLimit, SeriesEncoding, SeriesRow, WrittenChunks};
+use crate::series::{self, DictionaryLimit, SeriesRow, WrittenChunks};
 use crate::spool::{BlockSpool, SPOOLED_BYTES_MIN};
 pub use imported::{ImportedSeries, SeriesAggregates, build_imported};
 use values::{SpooledValues, ValueStore};
@@ -127,19 +127,13 @@ pub fn build<S: SeriesInput>(
     spec: &BlockSpec,
     series: impl IntoIterator<Item = S>,
 ) -> Result<BuiltBlock, BlockError> {
-    let (meta, series_bytes, chunks_bytes) = build_with(
-        spec,
-        series,
-        BlockSpool::default(),
-        SeriesEncoding::ORIGINAL,
-        Vec::new(),
-        Vec::with_capacity,
-    )?;
+    let (meta, series_bytes, chunks_bytes) =
+        build_with(spec, series, BlockSpool::default(), Vec::new(), Vec::with_capacity)?;
     Ok(BuiltBlock { meta, series_bytes, chunks_bytes: chunks_bytes.into() })
 }
 
 /// Builds a block in anonymous files of a directory. Label values, samples and both files stay out of the heap;
-/// [`build_memory_bytes`] says what remains. With the original encoding it has the same bytes as that of [`build`].
+/// [`build_memory_bytes`] says what remains. It has the same bytes as that of [`build`].
 ///
 /// # Errors
 /// Fails like [`build`].
@@ -147,18 +141,17 @@ pub fn build_in_files<S: SeriesInput>(
     spec: &BlockSpec,
     series: impl IntoIterator<Item = S>,
     spool_dir: &Path,
-    encoding: SeriesEncoding,
 ) -> Result<MergedBlock, BlockError> {
     let file = || tempfile::tempfile_in(spool_dir).map_err(not_spooled);
     let values = SpooledValues::new(file()?);
     let chunks = file()?;
     let (meta, series_bytes, chunks) =
-        build_with(spec, series, BlockSpool::in_directory(spool_dir), encoding, values, |_| chunks)?;
+        build_with(spec, series, BlockSpool::in_directory(spool_dir), values, |_| chunks)?;
     Ok(MergedBlock::new(meta, series_bytes, chunks))
 }
 
 /// Estimates the most heap memory that [`build_in_files`] takes for so many series, with so many different labels of so
-/// many bytes together, and with small dictionaries.
+/// many bytes together.
 pub fn build_memory_bytes(series: u64, labels: u64, label_bytes: u64) -> u64 {
     /// A series with 16 labels.
     const SERIES_BYTES: u64 = 130;
@@ -180,7 +173,6 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     spec: &BlockSpec,
     series: impl IntoIterator<Item = S>,
     spool: BlockSpool,
-    encoding: SeriesEncoding,
     values: V,
     sink: impl FnOnce(usize) -> K,
 ) -> Result<(BlockMeta, Bytes, K), BlockError> {
@@ -214,7 +206,8 @@ fn build_with<S: SeriesInput, V: ValueStore, K: FileSink>(
     let (sink, written) = written?;
     drop(values);
     let order = RowOrder { rows: &rows, sort_labels: &sort_labels };
-    let (meta, series_bytes) = seal(spec, &identity, &table, order, &series_rows, &written, encoding)?;
+    let (meta, series_bytes) =
+        seal(spec, &identity, &table, order, &series_rows, &written, DictionaryLimit::Small)?;
     Ok((meta, series_bytes, sink))
 }
 
@@ -262,13 +255,13 @@ pub(crate) fn seal(
     order: RowOrder<'_>,
     series_rows: &[SeriesRow],
     written: &WrittenChunks,
-    encoding: SeriesEncoding,
+    dictionary: DictionaryLimit,
 ) -> Result<(BlockMeta, Bytes), BlockError> {
     let mut metadata = spec.metadata.clone();
     metadata.sort_unstable();
     metadata.dedup();
     let (series_bytes, series_tail) =
-        series::write(identity, table, order, series_rows, &metadata, written, encoding).map_err(
+        series::write(identity, table, order, series_rows, &metadata, written, dictionary).map_err(
             |error| BlockError::Encode { file: layout::SERIES_FILE, reason: ErrorReason::from_cause(error) },
         )?;
     let (series_key, chunks_key) = layout::object_keys(spec.id);

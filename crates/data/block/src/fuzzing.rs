@@ -87,7 +87,8 @@ fn use_index(raw: &[u8], version: IndexVersion) {
 pub fn framed(body: &[u8]) {
     let mut bytes = body.to_vec();
     bytes.extend_from_slice(&crc32c::crc32c(body).to_le_bytes());
-    for kind in [SectionKind::Index(IndexVersion::Fst), SectionKind::Metadata, SectionKind::Pages] {
+    let indexes = [IndexVersion::Fst, IndexVersion::SortedList].map(SectionKind::Index);
+    for kind in indexes.into_iter().chain([SectionKind::Metadata, SectionKind::Pages]) {
         let Ok(raw) = section::decode(kind, &bytes, &BlockSpool::default()) else { continue };
         match kind {
             SectionKind::Index(_) => index(&raw),
@@ -136,15 +137,26 @@ mod tests {
             LabelSet::from_pairs([("__name__", "x")]),
         ];
         let table = LabelTable::new(series.iter());
-        index::encode(&table, &[0, 1, 2], IndexVersion::Fst).expect("valid").to_vec()
+        index::encode(&table, &[0, 1, 2]).expect("valid").to_vec()
     }
 
     fn good_frame() -> Vec<u8> {
-        let framed =
-            section::encode(SectionKind::Index(IndexVersion::Fst), &good_index(), &BlockSpool::default())
-                .expect("small");
+        let framed = section::encode(
+            SectionKind::Index(IndexVersion::SortedList),
+            &good_index(),
+            &BlockSpool::default(),
+        )
+        .expect("small");
         framed[..framed.len() - 4].to_vec()
     }
+
+    /// [`good_index`] in version 1, which nothing writes.
+    const FST_INDEX: &str = "0302085f5f6e616d655f5f022f0300000000000000000000000000000000108903000001787511020200000000000000\
+             1a00000000000000f59d6d0e050101000104036a6f62022c030000000000000000000000000000000200000062611102\
+             02000000000000001700000000000000d7e3da0f0401000102";
+    /// That index as a framed section, without its checksum.
+    const FST_FRAME: &str = "4e424958017900000028b52ffd20796d020094030302085f5f6e616d655f5f022f03001089030000017875110202001a\
+             00f59d6d0e050101000104036a6f62022c626117d7e3da0f04010001020700208bad16a7b202afd002038321e9401d";
 
     const GOOD_METADATA: &str = "norn.format=1\nnorn.block=000006VQ80000000000000001A\nnorn.shard=3\nnorn.level=0\n\
         norn.mint=7200000\nnorn.maxt=14400000\nnorn.cut_index=99\nnorn.ext_labels={\"cluster\":\"eu\"}\n\
@@ -155,23 +167,39 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
+    fn from_hex(text: &str) -> Vec<u8> {
+        let byte_at = |at| u8::from_str_radix(&text[at..at + 2], 16).expect("two hexadecimal digits");
+        (0..text.len()).step_by(2).map(byte_at).collect()
+    }
+
+    type Decoder = fn(&[u8]);
+
+    /// Returns valid bytes of each kind, with their decoder.
+    fn seeds() -> [(Vec<u8>, Decoder); 6] {
+        [
+            (good_value(), value),
+            (good_index(), index),
+            (from_hex(FST_INDEX), index),
+            (good_frame(), framed),
+            (from_hex(FST_FRAME), framed),
+            (GOOD_METADATA.as_bytes().to_vec(), key_values),
+        ]
+    }
+
     #[test]
     fn bytes_never_change() {
         let golden = [
             "040c03190203060a08081106141e1d0102000000000000008087999297220001110201042800000000000000f87fd087c914",
-            "0302085f5f6e616d655f5f022f0300000000000000000000000000000000108903000001787511020200000000000000\
-             1a00000000000000f59d6d0e050101000104036a6f62022c030000000000000000000000000000000200000062611102\
-             02000000000000001700000000000000d7e3da0f0401000102",
-            "4e424958017900000028b52ffd20796d020094030302085f5f6e616d655f5f022f03001089030000017875110202001a\
-             00f59d6d0e050101000104036a6f62022c626117d7e3da0f04010001020700208bad16a7b202afd002038321e9401d",
+            "0302085f5f6e616d655f5f0209000002757003000178050101000104036a6f62020800000161020001620401000102",
+            "4e424958022f00000028b52ffd202f7901000302085f5f6e616d655f5f0209000002757003000178050101000104036a6f62\
+             020800000161020001620401000102",
         ];
         assert_eq!([hex(&good_value()), hex(&good_index()), hex(&good_frame())], golden);
     }
 
     #[test]
     fn every_flipped_bit_and_every_cut_is_survived() {
-        let seeds = [good_value(), good_index(), good_frame(), GOOD_METADATA.as_bytes().to_vec()];
-        for (seed, decode) in seeds.iter().zip([value, index, framed, key_values] as [fn(&[u8]); 4]) {
+        for (seed, decode) in &seeds() {
             decode(seed);
             for bit in 0..seed.len() * 8 {
                 let mut flipped = seed.clone();
@@ -210,7 +238,7 @@ mod tests {
         fn seeds_with_other_bytes_are_survived(
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         ) {
-            for (seed, decode) in [(good_value(), value as fn(&[u8])), (good_index(), index), (good_frame(), framed)] {
+            for (seed, decode) in seeds() {
                 let mut bytes = seed;
                 for (position, byte) in &changes {
                     let position = position.index(bytes.len());

@@ -19,7 +19,7 @@ mod write;
 pub(crate) use read::LabelIndex;
 pub use sizes::LabelLayout;
 pub(crate) use sizes::sizes;
-pub use values::IndexVersion;
+pub(crate) use values::IndexVersion;
 pub(crate) use write::encode;
 
 #[cfg(test)]
@@ -31,18 +31,18 @@ mod tests {
     use super::*;
     use crate::order::LabelTable;
 
-    fn build(series: &[LabelSet], version: IndexVersion) -> (Vec<LabelSet>, LabelIndex) {
+    fn build(series: &[LabelSet]) -> (Vec<LabelSet>, LabelIndex) {
         let mut table = LabelTable::new(series.iter());
         let (rows, _) = table.rows(&table.sort_labels());
-        let bytes = encode(&table, &rows, version).expect("valid");
-        let index =
-            LabelIndex::decode(&bytes, version, rows.len() as u32, &crate::spool::BlockSpool::default())
-                .expect("just encoded");
+        let bytes = encode(&table, &rows).expect("valid");
+        let index = LabelIndex::decode(
+            &bytes,
+            IndexVersion::SortedList,
+            rows.len() as u32,
+            &crate::spool::BlockSpool::default(),
+        )
+        .expect("just encoded");
         (rows.iter().map(|row| series[*row as usize].clone()).collect(), index)
-    }
-
-    fn versions() -> impl Strategy<Value = IndexVersion> {
-        prop::sample::select(vec![IndexVersion::Fst, IndexVersion::SortedList])
     }
 
     fn label_sets() -> impl Strategy<Value = Vec<LabelSet>> {
@@ -67,8 +67,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn answers_like_a_scan_over_all_rows(series in label_sets(), version in versions(), matchers in matchers()) {
-            let (rows, index) = build(&series, version);
+        fn answers_like_a_scan_over_all_rows(series in label_sets(), matchers in matchers()) {
+            let (rows, index) = build(&series);
             let matches = |labels: &LabelSet| matchers.iter().all(|m| m.matches(labels.get(&m.name)));
             let expected: RoaringBitmap =
                 rows.iter().enumerate().filter(|(_, labels)| matches(labels)).map(|(row, _)| row as u32).collect();
@@ -76,8 +76,8 @@ mod tests {
         }
 
         #[test]
-        fn gives_every_row_its_labels_back(series in label_sets(), version in versions(), picks: Vec<prop::sample::Index>) {
-            let (rows, index) = build(&series, version);
+        fn gives_every_row_its_labels_back(series in label_sets(), picks: Vec<prop::sample::Index>) {
+            let (rows, index) = build(&series);
             let picked = picks.iter().filter(|_| !rows.is_empty()).map(|pick| pick.index(rows.len()));
             let mut labels = index.row_labels();
             for row in (0..rows.len()).chain(picked) {
@@ -91,15 +91,14 @@ mod tests {
         }
 
         #[test]
-        fn damaged_bytes_never_panic(series in label_sets(), version in versions(), position: prop::sample::Index, bits in 1u8..) {
+        fn damaged_bytes_never_panic(series in label_sets(), position: prop::sample::Index, bits in 1u8..) {
             let mut table = LabelTable::new(series.iter());
             let (rows, _) = table.rows(&table.sort_labels());
-            // Damage below the section's checksum, which a faulty writer could leave behind. The FST is the
-            // exception; its own checksum is tested before it is walked.
-            let mut bytes = encode(&table, &rows, version).expect("valid").to_vec();
+            // Damage below the section's checksum, which a faulty writer could leave behind.
+            let mut bytes = encode(&table, &rows).expect("valid").to_vec();
             let position = position.index(bytes.len());
             bytes[position] ^= bits;
-            if let Ok(index) = LabelIndex::decode(&bytes, version, rows.len() as u32, &crate::spool::BlockSpool::default()) {
+            if let Ok(index) = LabelIndex::decode(&bytes, IndexVersion::SortedList, rows.len() as u32, &crate::spool::BlockSpool::default()) {
                 let mut labels = index.row_labels();
                 for row in 0..rows.len() as u32 {
                     let _ = labels.for_row(row);

@@ -64,8 +64,8 @@ pub(crate) const KV_CHUNKS: &str = "norn.chunks";
 
 /// The format's version, in the metadata of both files. A reader refuses any other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BlockFormat {
-    /// Version 1, which all releases read.
+pub(crate) enum BlockFormat {
+    /// Version 1: `chunks.parquet` has no summaries.
     Original,
     /// Version 2: `chunks.parquet` ends with a column of summaries.
     WithSummaries,
@@ -75,9 +75,13 @@ impl BlockFormat {
     /// Smaller blocks are soon merged again, and summarizing them would decode their samples once more.
     const SUMMARY_LEVEL_MIN: u8 = 2;
 
-    /// Returns the format of a new block, if this is the newest that its readers know.
-    pub(crate) fn for_block(self, spec: &BlockSpec) -> Self {
-        if spec.resolution_ms == 0 && spec.level >= Self::SUMMARY_LEVEL_MIN { self } else { Self::Original }
+    /// Returns the format of a new block.
+    pub(crate) fn for_block(spec: &BlockSpec) -> Self {
+        if spec.resolution_ms == 0 && spec.level >= Self::SUMMARY_LEVEL_MIN {
+            Self::WithSummaries
+        } else {
+            Self::Original
+        }
     }
 
     /// Reads the format from the metadata of a file.

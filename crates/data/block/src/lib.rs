@@ -59,17 +59,16 @@ pub use config::{
 pub use describe::{describe, sum_up};
 pub use erase::{BlockDeletions, NoDeletions};
 pub use error::BlockError;
-pub use index::{IndexVersion, LabelLayout};
+pub use index::LabelLayout;
 pub use inspect::{BlockInspection, ColumnLayout, FileLayout, SectionLayout, inspect};
 pub use labels::BlockLabels;
-pub use layout::{BlockFormat, object_keys};
+pub use layout::object_keys;
 pub use location::ObjectLocation;
 pub use merge::{
     DownsampleSpec, MergeInput, MergeOutput, MergedBlock, SplitLimits, StoredBlock, downsample, merge, split,
 };
 pub use range::{ObjectStoreReader, RangeReader, coalesce, divide_object, read_exact, slice};
 pub use reader::{BlockReader, BlockSeries, SelectLimits, SelectedSeries};
-pub use series::{DictionaryLimit, SeriesEncoding};
 pub use upload::{delete, delete_orphan, upload, upload_merged};
 pub use verify::{BlockVerification, verify};
 

@@ -88,8 +88,6 @@ pub struct MergeOutput {
     pub level: u8,
     /// The range of the inputs' series that the output gets.
     pub sort_range: SortRange,
-    /// The newest format that the cluster reads.
-    pub format: BlockFormat,
 }
 
 /// Merges blocks of one shard into one block; `spool_dir` holds its samples, and one row group more, until the merge ends.
@@ -109,7 +107,7 @@ pub async fn merge(
     erase: Arc<dyn BlockDeletions>,
     spool_dir: &Path,
 ) -> Result<MergedBlock, BlockError> {
-    write_in_batches(spec(output, &inputs)?, output.format, inputs, erase, spool_dir, BATCH_BYTES).await
+    write_in_batches(spec(output, &inputs)?, inputs, erase, spool_dir, BATCH_BYTES).await
 }
 
 /// The description of a downsampling's output.
@@ -148,12 +146,11 @@ pub async fn downsample(
         }
     }
     let spec = BlockSpec { resolution_ms, range: window, ..spec };
-    write_in_batches(spec, output.format, inputs, erase, spool_dir, BATCH_BYTES).await
+    write_in_batches(spec, inputs, erase, spool_dir, BATCH_BYTES).await
 }
 
 async fn write_in_batches(
     mut spec: BlockSpec,
-    format: BlockFormat,
     mut inputs: Vec<impl MergeInput>,
     erase: Arc<dyn BlockDeletions>,
     spool_dir: &Path,
@@ -167,7 +164,7 @@ async fn write_in_batches(
     let (rows, sources) = tokio::task::spawn_blocking(move || joiner.finish()).await.map_err(chunks_error)?;
     // A merge reads all times: a sample outside of its block's range is damage.
     let time = if spec.resolution_ms == of_ms { TimeRange::ALL } else { spec.range.closed() };
-    let format = format.for_block(&spec);
+    let format = BlockFormat::for_block(&spec);
     let contents = match format {
         BlockFormat::Original => ColumnContent::for_resolution(of_ms),
         BlockFormat::WithSummaries => &[ColumnContent::Samples, ColumnContent::Summaries],
@@ -311,18 +308,12 @@ mod tests {
         }
         let dir = std::env::temp_dir();
         let nothing = || Arc::new(NoDeletions);
-        let output = MergeOutput {
-            id: BlockId(9),
-            level: 2,
-            sort_range: SortRange::ALL,
-            format: BlockFormat::WithSummaries,
-        };
+        let output = MergeOutput { id: BlockId(9), level: 2, sort_range: SortRange::ALL };
         let whole = merge(&output, inputs.clone(), nothing(), &dir).await.expect("undamaged").meta;
         assert_eq!((whole.series, whole.samples), (97, 4 * 50 * 20));
         for batch_bytes in [1, 1000, 5000] {
             let spec = spec(&output, &inputs).expect("blocks of one shard");
-            let batched =
-                write_in_batches(spec, output.format, inputs.clone(), nothing(), &dir, batch_bytes).await;
+            let batched = write_in_batches(spec, inputs.clone(), nothing(), &dir, batch_bytes).await;
             assert_eq!(batched.expect("undamaged").meta, whole, "{batch_bytes}");
         }
     }
@@ -342,20 +333,13 @@ mod tests {
     async fn a_batch_grows_rather_than_read_a_page_again() {
         let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
         let meta = block(&store, 1).await.meta().clone();
-        let output = MergeOutput {
-            id: BlockId(9),
-            level: 2,
-            sort_range: SortRange::ALL,
-            format: BlockFormat::WithSummaries,
-        };
+        let output = MergeOutput { id: BlockId(9), level: 2, sort_range: SortRange::ALL };
         let reader = Arc::new(CountingReader(ObjectStoreReader::new(store), AtomicUsize::new(0)));
         let inputs = vec![StoredBlock { reader: reader.clone(), meta }];
         let spec = spec(&output, &inputs).expect("one block");
         // The block's only page has 50 rows, and five of them fill a batch that has not grown.
         let dir = std::env::temp_dir();
-        write_in_batches(spec, output.format, inputs, Arc::new(NoDeletions), &dir, 1000)
-            .await
-            .expect("undamaged");
+        write_in_batches(spec, inputs, Arc::new(NoDeletions), &dir, 1000).await.expect("undamaged");
         assert_eq!(
             reader.1.load(Ordering::Relaxed),
             2 + 3,
@@ -375,12 +359,7 @@ mod tests {
             opened.push(input);
         }
         let dir = std::env::temp_dir();
-        let output = MergeOutput {
-            id: BlockId(99),
-            level: 2,
-            sort_range: SortRange::ALL,
-            format: BlockFormat::WithSummaries,
-        };
+        let output = MergeOutput { id: BlockId(99), level: 2, sort_range: SortRange::ALL };
         let expected = merge(&output, opened, Arc::new(NoDeletions), &dir).await.expect("undamaged");
         // Boxed, so that the future must be `Send`, as the compactor's worker needs it.
         let merged = merge(&output, stored.clone(), Arc::new(NoDeletions), &dir).boxed().await;

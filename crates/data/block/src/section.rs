@@ -103,7 +103,7 @@ pub(crate) fn encode(kind: SectionKind, raw: &[u8], spool: &BlockSpool) -> Resul
     spool.fill(bytes_max, |out| write_frame(kind, raw, out)).map_err(EncodeError::Io)
 }
 
-/// Returns how many bytes it wrote. It compresses in one call, since a stream would give other bytes than earlier releases do.
+/// Returns how many bytes it wrote. It compresses in one call, since a stream would change the bytes of the format.
 fn write_frame(kind: SectionKind, raw: &[u8], out: &mut [u8]) -> std::io::Result<usize> {
     let header = [&kind.magic()[..], &[kind.version()], &(raw.len() as u32).to_le_bytes()].concat();
     out[..HEADER_BYTES].copy_from_slice(&header);

@@ -10,5 +10,5 @@ mod write;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use read::decode_page_crcs;
 pub(crate) use read::{SeriesFile, check_identity, key_values, read_column};
-pub use write::{DictionaryLimit, SeriesEncoding};
+pub(crate) use write::DictionaryLimit;
 pub(crate) use write::{SeriesRow, WrittenChunks, write};

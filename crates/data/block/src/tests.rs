@@ -2,6 +2,7 @@
 
 mod damage;
 mod downsample;
+mod fst_index;
 mod golden;
 mod long_labels;
 mod merge;

@@ -245,12 +245,7 @@ mod tests {
         upload(&*store, &built).await.expect("an empty store takes it");
         let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&store)));
         let reader = BlockReader::open(reader, built.meta).await.expect("undamaged");
-        let output = crate::MergeOutput {
-            id: BlockId(2),
-            level: 1,
-            sort_range: model::SortRange::ALL,
-            format: crate::BlockFormat::WithSummaries,
-        };
+        let output = crate::MergeOutput { id: BlockId(2), level: 1, sort_range: model::SortRange::ALL };
         let merged = merge(&output, vec![reader], Arc::new(crate::NoDeletions), &std::env::temp_dir())
             .await
             .expect("undamaged");

@@ -60,12 +60,7 @@ async fn day(objects: &Arc<dyn ObjectStore>) -> BlockMeta {
         readers.push(BlockReader::open(reader, built.meta).await.expect("undamaged"));
     }
     let id = BlockId(((WINDOWS * WINDOW_MS) as u128) << 80 | 8);
-    let output = MergeOutput {
-        id,
-        level: 2,
-        sort_range: model::SortRange::ALL,
-        format: block::BlockFormat::WithSummaries,
-    };
+    let output = MergeOutput { id, level: 2, sort_range: model::SortRange::ALL };
     let merged = block::merge(&output, readers, Arc::new(NoDeletions), &std::env::temp_dir()).await;
     let merged = merged.expect("undamaged");
     block::upload_merged(&**objects, &merged).await.expect("the bucket takes it");

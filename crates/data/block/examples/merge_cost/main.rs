@@ -131,12 +131,7 @@ async fn run(
         };
         let kind = (resolution_ms as u128) << 40 | u128::from(level) << 32;
         let id = BlockId(((end_ms as u128) << 80) | kind | (number as u128 + 2));
-        let output = MergeOutput {
-            id,
-            level,
-            sort_range: model::SortRange::ALL,
-            format: block::BlockFormat::WithSummaries,
-        };
+        let output = MergeOutput { id, level, sort_range: model::SortRange::ALL };
         let erase = Arc::new(NoDeletions);
         let block = match made {
             MergeTarget::Merged(_) => merge(&output, inputs, erase, dir).await?,

@@ -16,7 +16,7 @@ use crate::intervals::{self, IntervalColumns};
 use crate::layout::BlockFormat;
 use crate::merge::MergedBlock;
 use crate::order::LabelTableBuilder;
-use crate::series::SeriesRow;
+use crate::series::{DictionaryLimit, SeriesRow};
 use crate::spool::BlockSpool;
 use crate::summaries::{has_summaries, summarize_samples};
 use crate::{chunks, layout};
@@ -47,8 +47,7 @@ pub enum ImportedSeries {
     Aggregates(SeriesAggregates),
 }
 
-/// Builds a block from series in any order, in anonymous files of a directory. Series without samples are left out. `format` is the
-/// newest that the cluster reads.
+/// Builds a block from series in any order, in anonymous files of a directory. Series without samples are left out.
 ///
 /// CPU-bound. Memory holds the labels as numbers, and one series decoded.
 ///
@@ -59,11 +58,10 @@ pub enum ImportedSeries {
 /// When a series is not of the kind that the block's resolution asks for.
 pub fn build_imported<E: From<BlockError>>(
     spec: &BlockSpec,
-    format: BlockFormat,
     series: impl Iterator<Item = Result<(LabelSet, ImportedSeries), E>>,
     spool_dir: &Path,
 ) -> Result<MergedBlock, E> {
-    let format = format.for_block(spec);
+    let format = BlockFormat::for_block(spec);
     let file = || tempfile::tempfile_in(spool_dir).map_err(not_spooled);
     let windows = match spec.resolution_ms {
         0 => layout::windows_of(spec.range, spec.level),
@@ -103,7 +101,7 @@ pub fn build_imported<E: From<BlockError>>(
     let (chunks, written) = written?;
     let order = RowOrder { rows: &rows, sort_labels: &sort_labels };
     let (meta, series_bytes) =
-        seal(spec, &identity, &table, order, &series_rows, &written, crate::SeriesEncoding::ORIGINAL)?;
+        seal(spec, &identity, &table, order, &series_rows, &written, DictionaryLimit::Large)?;
     Ok(MergedBlock::new(meta, series_bytes, chunks))
 }
 

@@ -23,7 +23,7 @@ pub(super) struct NameEntry {
 /// The labels of all rows, searchable. Pairs are numbered by name, then by value, both ascending.
 pub(crate) struct LabelIndex {
     /// The version in which it was stored.
-    pub(crate) version: IndexVersion,
+    version: IndexVersion,
     rows: u32,
     names: Vec<NameEntry>,
     /// Texts of all values, one after the other.

@@ -1,7 +1,7 @@
 //! Stores the values of one label, each with the offset of its postings.
 //!
 //! A reader always unpacks all values, so nothing is gained from a structure that can be searched. Version 1 has one, an FST, which is
-//! very slow to build and to walk when values are long and share little.
+//! very slow to build and to walk when values are long and share little. So only version 2 is written.
 
 use std::io::{self, Write};
 
@@ -11,31 +11,15 @@ use model::varint::{self, ByteCursor};
 use crate::error::IndexError;
 
 /// The version of a block's index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum IndexVersion {
-    /// Values are in an FST. All releases read it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IndexVersion {
+    /// Values are in an FST. Stored blocks may have it.
     Fst = 1,
-    /// Values are in a sorted list, each without the prefix that it shares with the one before. Needs cluster level 6.
+    /// Values are in a sorted list, each without the prefix that it shares with the one before.
     SortedList = 2,
 }
 
 impl IndexVersion {
-    /// Writes values that ascend, with offsets that ascend.
-    pub(super) fn write_values<'a>(
-        self,
-        values: impl Iterator<Item = (&'a [u8], u64)>,
-        out: &mut impl Write,
-    ) -> io::Result<()> {
-        match self {
-            Self::Fst => {
-                let mut fst = fst::MapBuilder::new(out).map_err(io::Error::other)?;
-                fst.extend_iter(values).map_err(io::Error::other)?;
-                fst.finish().map_err(io::Error::other)
-            }
-            Self::SortedList => write_list(values, out),
-        }
-    }
-
     /// Hands each value and its offset to `visit`, in ascending order.
     pub(super) fn read_values(
         self,
@@ -57,7 +41,11 @@ impl IndexVersion {
     }
 }
 
-fn write_list<'a>(values: impl Iterator<Item = (&'a [u8], u64)>, out: &mut impl Write) -> io::Result<()> {
+/// Writes values that ascend, with offsets that ascend.
+pub(super) fn write_list<'a>(
+    values: impl Iterator<Item = (&'a [u8], u64)>,
+    out: &mut impl Write,
+) -> io::Result<()> {
     let mut previous_value: &[u8] = &[];
     let mut previous_offset = 0;
     let mut entry = Vec::new();

@@ -5,15 +5,15 @@ use std::io::{self, Write};
 use bytes::Bytes;
 use model::varint;
 
-use super::IndexVersion;
 use super::postings::PostingsWriter;
+use super::values::write_list;
 use crate::order::LabelTable;
 
-/// Returns the encoded index, from the table's spool; row `i` is the series at position `rows[i]` of the table.
+/// Returns the index in version 2, from the table's spool; row `i` is the series at position `rows[i]` of the table.
 ///
 /// # Errors
-/// When an FST cannot be built, or the spool cannot be written.
-pub(crate) fn encode(table: &LabelTable, rows: &[u32], version: IndexVersion) -> io::Result<Bytes> {
+/// When the spool cannot be written.
+pub(crate) fn encode(table: &LabelTable, rows: &[u32]) -> io::Result<Bytes> {
     let mut postings: Vec<Vec<PostingsWriter>> =
         table.values.iter().map(|values| vec![PostingsWriter::default(); values.len()]).collect();
     for (row, series) in rows.iter().enumerate() {
@@ -33,7 +33,7 @@ pub(crate) fn encode(table: &LabelTable, rows: &[u32], version: IndexVersion) ->
         });
         // The values may be large, and their length comes before them.
         let mut encoded_values = table.texts.spool.writer();
-        version.write_values(entries, &mut encoded_values)?;
+        write_list(entries, &mut encoded_values)?;
         write_with_length(&mut out, name.as_bytes())?;
         write_number(&mut out, values.len())?;
         write_with_length(&mut out, &encoded_values.finish()?)?;

@@ -8,7 +8,6 @@ use model::{LabelSet, SortRange, TimeRange};
 use super::SplitLimits;
 use crate::erase::BlockDeletions;
 use crate::error::BlockError;
-use crate::index::IndexVersion;
 use crate::order::{LabelTable, LabelTableBuilder};
 use crate::reader::BlockReader;
 use crate::spool::BlockSpool;
@@ -35,8 +34,6 @@ pub(super) struct OutputRows {
     pub(super) kinds: Vec<u8>,
     /// Names of labels, as they sort the rows.
     pub(super) sort_names: Vec<String>,
-    /// The newest version among the inputs. Whoever reads those can read the output, whatever the cluster level.
-    pub(super) index_version: IndexVersion,
 }
 
 /// The source rows of each row of the output. Rows of all inputs are numbered through, input after input.
@@ -57,7 +54,6 @@ pub(super) struct RowJoiner {
     hashes: Vec<u64>,
     /// For each input, the position of each row's series in `table`, or [`LEFT_OUT`].
     series_of_rows: Vec<Vec<u32>>,
-    index_version: IndexVersion,
 }
 
 impl RowJoiner {
@@ -73,7 +69,6 @@ impl RowJoiner {
             kinds: Vec::with_capacity(series_max),
             hashes: Vec::with_capacity(series_max),
             series_of_rows: Vec::new(),
-            index_version: IndexVersion::Fst,
         }
     }
 
@@ -89,7 +84,6 @@ impl RowJoiner {
         erase: &dyn BlockDeletions,
     ) -> Result<(), BlockError> {
         let file = reader.series_file();
-        self.index_version = self.index_version.max(file.index.version);
         let mut series_of_rows = vec![LEFT_OUT; file.rows() as usize];
         let mut labels_of = reader.opened().row_labels();
         for (row, series) in series_of_rows.iter_mut().enumerate() {
@@ -125,14 +119,14 @@ impl RowJoiner {
 
     /// Sorts the series into the order of a block. CPU-bound.
     pub(super) fn finish(self) -> (OutputRows, RowSources) {
-        let Self { numbers, table, kinds, hashes, series_of_rows, index_version } = self;
+        let Self { numbers, table, kinds, hashes, series_of_rows } = self;
         drop((numbers, hashes));
         let mut table = table.finish();
         let sort_labels = table.sort_labels();
         let (order, _) = table.rows(&sort_labels);
         let sort_names = sort_labels.iter().map(|name| table.names[*name as usize].to_string()).collect();
         let sources = RowSources::invert(&series_of_rows, &order);
-        (OutputRows { table, order, kinds, sort_names, index_version }, sources)
+        (OutputRows { table, order, kinds, sort_names }, sources)
     }
 }
 

@@ -20,7 +20,7 @@ use crate::intervals::{self, IntervalColumns};
 use crate::layout::{self, BlockFormat, BlockIdentity, ColumnContent};
 use crate::location::ObjectLocation;
 use crate::reader::RowColumns;
-use crate::series::{DictionaryLimit, SeriesEncoding, SeriesRow};
+use crate::series::{DictionaryLimit, SeriesRow};
 use crate::summaries::{has_summaries, summarize_chunks};
 
 /// The inputs and the output of one merge.
@@ -87,7 +87,7 @@ impl MergeWork {
         file: File,
         spool: File,
     ) -> Result<MergedBlock, BlockError> {
-        let OutputRows { mut table, order, kinds, sort_names, index_version } = rows;
+        let OutputRows { mut table, order, kinds, sort_names } = rows;
         // Filled while the values are taken, read once they are written.
         let kept = RefCell::new(KeptRows::new(order.len()));
         let mut row = 0;
@@ -130,9 +130,8 @@ impl MergeWork {
             sort_labels: &table.positions(sort_names.iter().map(String::as_str)),
         };
         let identity = kept.identity(self, &windows);
-        let encoding = SeriesEncoding { dictionary: DictionaryLimit::Large, index: index_version };
         let (meta, series_bytes) =
-            build::seal(spec, &identity, &table, order, &kept.series_rows, &written, encoding)?;
+            build::seal(spec, &identity, &table, order, &kept.series_rows, &written, DictionaryLimit::Large)?;
         Ok(MergedBlock::new(meta, series_bytes, file))
     }
 

@@ -27,32 +27,13 @@ const PAGE_BYTES: usize = 256 << 10;
 /// How many rows' values are gathered before they are handed to the column writer.
 const BATCH_ROWS: usize = 16 << 10;
 
-/// The choices that decide the bytes of `series.parquet`, beside its content.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SeriesEncoding {
-    /// The size of the dictionaries of label columns.
-    pub dictionary: DictionaryLimit,
-    /// The version of the index.
-    pub index: IndexVersion,
-}
-
-impl SeriesEncoding {
-    /// What releases before 0.5.0 write.
-    pub const ORIGINAL: Self = Self { dictionary: DictionaryLimit::Large, index: IndexVersion::Fst };
-
-    /// Returns the encoding of a block that is built beside full heads.
-    pub const fn for_cut(index: IndexVersion) -> Self {
-        Self { dictionary: DictionaryLimit::Small, index }
-    }
-}
-
 /// The size at which the dictionary of a label's column ends, and plain values follow. Writing it takes up to three times that
-/// memory. All releases read both sizes.
+/// memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DictionaryLimit {
+pub(crate) enum DictionaryLimit {
     /// For blocks that must be built beside full heads.
     Small,
-    /// For blocks that are kept for long. Releases before 0.5.0 use it for all blocks.
+    /// For blocks that are kept for long.
     Large,
 }
 
@@ -126,14 +107,14 @@ pub(crate) fn write(
     series_rows: &[SeriesRow],
     metadata: &[MetricMetadata],
     chunks: &WrittenChunks,
-    encoding: SeriesEncoding,
+    dictionary: DictionaryLimit,
 ) -> Result<(Bytes, u64), EncodeError> {
     let columns = LabelColumns::choose(table);
     let RowOrder { rows, sort_labels } = order;
     let spool = &table.texts.spool;
     let mut file = spool.writer();
     let schema = schema(table, &columns)?;
-    let properties = properties(&columns, sort_labels, encoding.dictionary)?;
+    let properties = properties(&columns, sort_labels, dictionary)?;
     let mut writer = SerializedFileWriter::new(&mut file, schema, Arc::new(properties))?;
     if !rows.is_empty() {
         let mut group = writer.next_row_group()?;
@@ -147,7 +128,7 @@ pub(crate) fn write(
     writer.append_key_value_metadata(key_value(layout::KV_SORT_LABELS, layout::json(&sort_names)));
     writer.append_key_value_metadata(key_value(layout::KV_CHUNKS, layout::json(&chunks.metadata)));
     let sections = [
-        (layout::KV_INDEX, SectionKind::Index(encoding.index), index::encode(table, rows, encoding.index)?),
+        (layout::KV_INDEX, SectionKind::Index(IndexVersion::SortedList), index::encode(table, rows)?),
         (layout::KV_METADATA, SectionKind::Metadata, layout::json(&metadata).into()),
         (layout::KV_PAGES, SectionKind::Pages, encode_page_crcs(&chunks.page_crcs).into()),
     ];

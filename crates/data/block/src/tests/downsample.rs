@@ -34,12 +34,7 @@ const AGGREGATES: [IntervalAggregate; 8] = [
 ];
 
 fn output(id: u128, level: u8) -> MergeOutput {
-    MergeOutput {
-        id: BlockId(id),
-        level,
-        sort_range: SortRange::ALL,
-        format: crate::BlockFormat::WithSummaries,
-    }
+    MergeOutput { id: BlockId(id), level, sort_range: SortRange::ALL }
 }
 
 struct TestStore(Arc<dyn ObjectStore>);
@@ -275,5 +270,5 @@ async fn the_form_and_the_bytes_of_a_downsampled_block() {
     assert_eq!(value("norn.windows").as_deref(), Some("[0,7200000]"));
     assert_eq!(value("norn.stats").as_deref(), Some(r#"{"series":3,"samples":68}"#));
     let metadata = [&made.series_object, &made.chunks_object].map(|o| (o.size_bytes, o.tail_bytes, o.crc32c));
-    assert_eq!(metadata, [(1990, 1371, 3_271_387_985), (2052, 961, 3_818_714_972)]);
+    assert_eq!(metadata, [(1947, 1370, 3_833_653_635), (2052, 961, 3_818_714_972)]);
 }

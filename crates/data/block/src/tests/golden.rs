@@ -8,9 +8,9 @@ use parquet::record::RowAccessor;
 const RANGE: BlockRange =
     BlockRange { start: model::TimestampMs(7_200_000), end: model::TimestampMs(14_400_000) };
 
-fn small_block() -> crate::BuiltBlock {
+pub(super) fn small_series() -> [PlainSeries; 3] {
     let sample = |time: i64, value: f64| (time, value.to_bits());
-    let series = [
+    [
         PlainSeries {
             labels: labels(&[("__name__", "up"), ("job", "node"), ("instance", "b:9100")]),
             samples: vec![sample(7_200_000, 1.0), (7_215_000, model::STALE_NAN_BITS)],
@@ -23,8 +23,11 @@ fn small_block() -> crate::BuiltBlock {
             labels: labels(&[("__name__", "http"), ("job", "web"), ("code", "200")]),
             samples: vec![sample(14_399_999, 0.1)],
         },
-    ];
-    build_plain(&spec(RANGE), &series).expect("valid input")
+    ]
+}
+
+pub(super) fn small_block() -> crate::BuiltBlock {
+    build_plain(&spec(RANGE), &small_series()).expect("valid input")
 }
 
 fn open(bytes: &bytes::Bytes) -> SerializedFileReader<bytes::Bytes> {
@@ -78,21 +81,22 @@ fn the_metadata_of_both_files() {
     let of_series = [
         r#"norn.sort_labels=["__name__","code","instance","job"]"#,
         r#"norn.chunks={"size_bytes":583,"tail_bytes":448,"crc32c":2823800596,"tail_crc32c":2812084935}"#,
-        r#"norn.index={"offset":503,"length":174,"version":1}"#,
-        r#"norn.meta={"offset":677,"length":107,"version":1}"#,
-        r#"norn.pages={"offset":784,"length":27,"version":1}"#,
+        r#"norn.index={"offset":503,"length":116,"version":2}"#,
+        r#"norn.meta={"offset":619,"length":107,"version":1}"#,
+        r#"norn.pages={"offset":726,"length":27,"version":1}"#,
     ];
     let expected: Vec<&str> = both.iter().chain(&of_series).copied().collect();
     assert_eq!(key_values(&open(&built.series_bytes)), expected);
 }
 
 /// Bytes may change only with the format's version, or with a release of the Parquet or zstd library: then deliberately.
+/// Two releases that run side by side must write the same `chunks.parquet`, or neither can publish a window that the other has uploaded.
 #[test]
 fn the_bytes_of_both_files() {
     let built = small_block();
     let metadata = [&built.meta.series_object, &built.meta.chunks_object]
         .map(|o| (o.size_bytes, o.tail_bytes, o.crc32c));
-    assert_eq!(metadata, [(2452, 1641, 2_454_239_781), (583, 448, 2_823_800_596)]);
+    assert_eq!(metadata, [(2394, 1641, 1_427_248_925), (583, 448, 2_823_800_596)]);
 }
 
 #[test]
@@ -128,7 +132,6 @@ fn labels_without_a_column_are_in_the_overflow_column() {
     assert_eq!(rest.get("label_599"), "v599");
 }
 
-/// A replica of an earlier release may have uploaded the same block, so spooling must not change a byte.
 #[tokio::test]
 async fn labels_that_are_spooled_give_the_bytes_of_a_build_in_memory() {
     let mut samples = model::Samples::default();
@@ -144,9 +147,7 @@ async fn labels_that_are_spooled_give_the_bytes_of_a_build_in_memory() {
     let in_memory = crate::build(&spec(RANGE), inputs()).expect("valid input");
     assert!(in_memory.series_bytes.len() > 8 << 20, "every part is large enough for a file");
     let dir = tempfile::tempdir().expect("a directory");
-    let spooled =
-        crate::build_in_files(&spec(RANGE), inputs().rev(), dir.path(), crate::SeriesEncoding::ORIGINAL)
-            .expect("valid input");
+    let spooled = crate::build_in_files(&spec(RANGE), inputs().rev(), dir.path()).expect("valid input");
     assert_eq!(spooled.meta, in_memory.meta);
     let store = object_store::memory::InMemory::new();
     crate::upload(&store, &in_memory).await.expect("the store is empty");

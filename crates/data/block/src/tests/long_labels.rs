@@ -2,15 +2,12 @@
 
 use std::sync::Arc;
 
-use model::{BlockId, BlockRange, LabelSet, Samples, SortRange, TimeRange};
+use model::{BlockRange, LabelSet, Samples, TimeRange};
 use object_store::memory::InMemory;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::support::{labels, spec};
-use crate::{
-    BlockInput, BlockReader, BlockSpec, IndexVersion, MergeOutput, NoDeletions, ObjectStoreReader,
-    SeriesEncoding,
-};
+use crate::{BlockInput, BlockReader, NoDeletions, ObjectStoreReader};
 
 /// Returns a series with a label of 1 KiB that hardly compresses.
 fn make_series(number: u64) -> LabelSet {
@@ -28,13 +25,7 @@ async fn long_labels_are_read_back_from_files_or_without_a_disk() {
     series.sort();
     let dir = tempfile::tempdir().expect("a directory");
     let inputs = series.iter().map(|labels| BlockInput { labels, samples: &samples });
-    let built = crate::build_in_files(
-        &spec(range),
-        inputs,
-        dir.path(),
-        SeriesEncoding::for_cut(IndexVersion::SortedList),
-    )
-    .expect("valid");
+    let built = crate::build_in_files(&spec(range), inputs, dir.path()).expect("valid");
     assert!(crate::divide_object(&built.meta.series_object).len() > 1);
     let store = Arc::new(InMemory::new());
     crate::upload_merged(&*store, &built).await.expect("the store is empty");
@@ -49,40 +40,4 @@ async fn long_labels_are_read_back_from_files_or_without_a_disk() {
     let objects = ObjectStoreReader::with_spool(store, dir.path().to_owned());
     let verification = crate::verify(&objects, &built.meta, &|_| {}).await.expect("the store answers");
     assert!(verification.errors.is_empty(), "{:?}", verification.errors);
-}
-
-#[tokio::test]
-async fn a_merge_writes_the_newest_index_version_of_its_inputs() {
-    use IndexVersion::{Fst, SortedList};
-    let range = BlockRange::from_ms(0, 1000);
-    let mut samples = Samples::default();
-    samples.push(range.start, 1.0);
-    let dir = tempfile::tempdir().expect("a directory");
-    for (versions, expected) in [([Fst, Fst], Fst), ([SortedList, Fst], SortedList)] {
-        let store = Arc::new(InMemory::new());
-        let objects = Arc::new(ObjectStoreReader::with_spool(store.clone(), dir.path().to_owned()));
-        let mut inputs = Vec::new();
-        for (number, version) in (1..).zip(versions) {
-            let spec = BlockSpec { id: BlockId(u128::from(number)), ..spec(range) };
-            let series = [BlockInput { labels: &make_series(number), samples: &samples }];
-            let built = crate::build_in_files(&spec, series, dir.path(), SeriesEncoding::for_cut(version))
-                .expect("valid");
-            crate::upload_merged(&*store, &built).await.expect("a new name");
-            inputs.push(BlockReader::open(objects.clone(), built.meta).await.expect("undamaged"));
-        }
-        let output = MergeOutput {
-            id: BlockId(9),
-            level: 1,
-            sort_range: SortRange::ALL,
-            format: crate::BlockFormat::WithSummaries,
-        };
-        let merged =
-            crate::merge(&output, inputs, Arc::new(NoDeletions), dir.path()).await.expect("they are alike");
-        crate::upload_merged(&*store, &merged).await.expect("a new name");
-        let reader = BlockReader::open(objects, merged.meta).await.expect("undamaged");
-        assert_eq!(reader.series_file().index.version, expected);
-        let mut series = [make_series(1), make_series(2)];
-        series.sort();
-        assert!(reader.series(&[], &TimeRange::ALL, None, &NoDeletions).expect("undamaged") == series);
-    }
 }

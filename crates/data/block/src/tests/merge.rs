@@ -29,7 +29,7 @@ fn input_spec(number: u128, range: BlockRange) -> BlockSpec {
 }
 
 fn output(id: BlockId, level: u8) -> MergeOutput {
-    MergeOutput { id, level, sort_range: SortRange::ALL, format: crate::BlockFormat::WithSummaries }
+    MergeOutput { id, level, sort_range: SortRange::ALL }
 }
 
 /// A store that holds blocks.
@@ -220,12 +220,8 @@ async fn check_split(blocks: Vec<(BlockRange, Vec<PlainSeries>)>, series_max: u6
     );
     let mut seen = Vec::new();
     for (part, sort_range) in ranges.iter().enumerate() {
-        let output = MergeOutput {
-            id: BlockId(100 + part as u128),
-            level: 1,
-            sort_range: sort_range.clone(),
-            format: crate::BlockFormat::WithSummaries,
-        };
+        let output =
+            MergeOutput { id: BlockId(100 + part as u128), level: 1, sort_range: sort_range.clone() };
         let mut readers = Vec::new();
         for meta in &metas {
             readers.push(store.open(meta).await.expect("undamaged"));

@@ -18,9 +18,9 @@ use storage::QueryMemory;
 
 use super::support::{labels, spec};
 use crate::{
-    BlockDeletions, BlockError, BlockFormat, BlockReader, BlockSeries, BlockSpec, DownsampleSpec,
-    ImportedSeries, MergeOutput, MergedBlock, NoDeletions, ObjectStoreReader, RangeReader, SelectLimits,
-    build_imported, downsample, inspect, merge, upload_merged, verify,
+    BlockDeletions, BlockError, BlockReader, BlockSeries, BlockSpec, DownsampleSpec, ImportedSeries,
+    MergeOutput, MergedBlock, NoDeletions, ObjectStoreReader, RangeReader, SelectLimits, build_imported,
+    downsample, inspect, merge, upload_merged, verify,
 };
 
 const HOUR_MS: i64 = 3_600_000;
@@ -125,9 +125,9 @@ impl TestBucket {
         (self.rounds.swap(0, Ordering::Relaxed), self.bytes.swap(0, Ordering::Relaxed))
     }
 
-    fn plan_output(&self, level: u8, format: BlockFormat) -> MergeOutput {
+    fn plan_output(&self, level: u8) -> MergeOutput {
         let id = BlockId(u128::from(self.last_id.fetch_add(1, Ordering::Relaxed) + 1));
-        MergeOutput { id, level, sort_range: SortRange::ALL, format }
+        MergeOutput { id, level, sort_range: SortRange::ALL }
     }
 
     /// Uploads a block, verifies it, and opens it.
@@ -142,22 +142,21 @@ impl TestBucket {
         self: &Arc<Self>,
         range: BlockRange,
         level: u8,
-        format: BlockFormat,
         series: Vec<(&str, Samples)>,
     ) -> BlockReader {
-        let spec = BlockSpec { id: self.plan_output(level, format).id, level, ..spec(range) };
+        let spec = BlockSpec { id: self.plan_output(level).id, level, ..spec(range) };
         let series = series.into_iter().map(|(metric, samples)| {
             Ok::<_, BlockError>((labels(&[("__name__", metric)]), ImportedSeries::Raw(samples)))
         });
-        self.add(build_imported(&spec, format, series, &std::env::temp_dir()).expect("valid")).await
+        self.add(build_imported(&spec, series, &std::env::temp_dir()).expect("valid")).await
     }
 
     /// Imports each day of the fortnight as a block.
-    async fn import_days(self: &Arc<Self>, format: BlockFormat) -> Vec<BlockReader> {
+    async fn import_days(self: &Arc<Self>, level: u8) -> Vec<BlockReader> {
         let mut days = Vec::new();
         for day in -7..7 {
             let range = BlockRange::from_ms(day * DAY_MS, (day + 1) * DAY_MS);
-            days.push(self.import(range, 2, format, make_all_series(range)).await);
+            days.push(self.import(range, level, make_all_series(range)).await);
         }
         days
     }
@@ -167,7 +166,7 @@ impl TestBucket {
         inputs: Vec<BlockReader>,
         erase: Arc<dyn BlockDeletions>,
     ) -> BlockReader {
-        let output = self.plan_output(3, BlockFormat::WithSummaries);
+        let output = self.plan_output(3);
         self.add(merge(&output, inputs, erase, &std::env::temp_dir()).await.expect("undamaged")).await
     }
 
@@ -215,17 +214,17 @@ async fn check_summaries(block: &BlockReader, erase: &dyn BlockDeletions) {
 #[tokio::test]
 async fn a_fortnight_has_the_same_summaries_however_it_was_made() {
     let bucket = TestBucket::new();
-    let imported = bucket.import(FORTNIGHT, 3, BlockFormat::WithSummaries, make_all_series(FORTNIGHT)).await;
+    let imported = bucket.import(FORTNIGHT, 3, make_all_series(FORTNIGHT)).await;
     check_summaries(&imported, &NoDeletions).await;
-    let summarized = bucket.import_days(BlockFormat::WithSummaries).await;
-    let original = bucket.import_days(BlockFormat::Original).await;
+    let summarized = bucket.import_days(2).await;
+    let unsummarized = bucket.import_days(1).await;
     // The second block has some samples of a day once more.
     let again = BlockRange::from_ms(30 * HOUR_MS, 33 * HOUR_MS);
-    let again = bucket.import(again, 2, BlockFormat::WithSummaries, make_all_series(again)).await;
+    let again = bucket.import(again, 2, make_all_series(again)).await;
     // The deletion ends within two days, and covers the one between them.
     let deletion = Arc::new(CounterDeletion(TimeRange::from_ms(-5 * HOUR_MS, 30 * HOUR_MS)));
     let erasures: [Arc<dyn BlockDeletions>; 2] = [deletion, Arc::new(NoDeletions)];
-    for inputs in [summarized, original, vec![imported, again]] {
+    for inputs in [summarized, unsummarized, vec![imported, again]] {
         for erase in &erasures {
             check_summaries(&bucket.merge(inputs.clone(), Arc::clone(erase)).await, &**erase).await;
         }
@@ -240,7 +239,7 @@ async fn a_block_that_ends_within_days_has_summaries_of_its_parts_of_them() {
     for half in
         [BlockRange::from_ms(range.start.0, 7 * HOUR_MS), BlockRange::from_ms(7 * HOUR_MS, range.end.0)]
     {
-        halves.push(bucket.import(half, 2, BlockFormat::WithSummaries, make_all_series(half)).await);
+        halves.push(bucket.import(half, 2, make_all_series(half)).await);
     }
     let block = bucket.merge(halves, Arc::new(NoDeletions)).await;
     check_summaries(&block, &NoDeletions).await;
@@ -257,7 +256,7 @@ async fn a_block_that_ends_within_days_has_summaries_of_its_parts_of_them() {
 #[tokio::test]
 async fn a_series_keeps_its_chunks_if_it_has_many_resets_or_a_deleted_sample() {
     let bucket = TestBucket::new();
-    let block = bucket.import(FORTNIGHT, 3, BlockFormat::WithSummaries, make_all_series(FORTNIGHT)).await;
+    let block = bucket.import(FORTNIGHT, 3, make_all_series(FORTNIGHT)).await;
     let raw = block.select(&[], FORTNIGHT.closed(), usize::MAX).await.expect("undamaged");
     let deletion = Arc::new(CounterDeletion(TimeRange::from_ms(0, 0)));
     let found = select(&block, &[], FORTNIGHT.closed(), SummaryKind::Counter, deletion).await;
@@ -275,7 +274,7 @@ async fn summaries_and_the_chunks_beside_them_take_one_round_of_small_reads() {
         noise.push(TimestampMs(time_ms), random.fraction());
     }
     let bucket = TestBucket::new();
-    let block = bucket.import(FORTNIGHT, 3, BlockFormat::WithSummaries, vec![("noise", noise)]).await;
+    let block = bucket.import(FORTNIGHT, 3, vec![("noise", noise)]).await;
     let range = TimeRange::new(FORTNIGHT.start + HOUR_MS, FORTNIGHT.closed().end);
     bucket.take_reads();
     block.select(&[], range, usize::MAX).await.expect("undamaged");
@@ -289,18 +288,14 @@ async fn summaries_and_the_chunks_beside_them_take_one_round_of_small_reads() {
 }
 
 #[tokio::test]
-async fn only_raw_blocks_from_level_2_on_get_the_new_format_and_only_if_it_is_allowed() {
+async fn only_raw_blocks_from_level_2_on_get_summaries() {
     let bucket = TestBucket::new();
     let day = BlockRange::from_ms(0, DAY_MS);
     let dir = std::env::temp_dir();
-    let input = bucket.import(day, 2, BlockFormat::WithSummaries, make_all_series(day)).await;
-    for (level, format, expected) in [
-        (1, BlockFormat::WithSummaries, "norn.format=1 c1"),
-        (2, BlockFormat::Original, "norn.format=1 c0"),
-        (2, BlockFormat::WithSummaries, "norn.format=2 summaries"),
-    ] {
-        let imported = bucket.import(day, level, format, make_all_series(day)).await;
-        let output = bucket.plan_output(level, format);
+    let input = bucket.import(day, 2, make_all_series(day)).await;
+    for (level, expected) in [(1, "norn.format=1 c1"), (2, "norn.format=2 summaries")] {
+        let imported = bucket.import(day, level, make_all_series(day)).await;
+        let output = bucket.plan_output(level);
         let merged = merge(&output, vec![input.clone()], Arc::new(NoDeletions), &dir).await;
         for block in [imported, bucket.add(merged.expect("undamaged")).await] {
             assert_eq!(bucket.describe(block.meta()).await, expected);
@@ -308,7 +303,7 @@ async fn only_raw_blocks_from_level_2_on_get_the_new_format_and_only_if_it_is_al
             assert_eq!(found[0].chunks[0].is_summary(), expected.ends_with("summaries"));
         }
     }
-    let output = bucket.plan_output(3, BlockFormat::WithSummaries);
+    let output = bucket.plan_output(3);
     let hours = DownsampleSpec { resolution_ms: HOUR_MS, window: day };
     let downsampled = downsample(&output, hours, vec![input], Arc::new(NoDeletions), &dir).await;
     let block = bucket.add(downsampled.expect("undamaged")).await;

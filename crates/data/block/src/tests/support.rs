@@ -55,12 +55,7 @@ pub(crate) fn build_plain(spec: &BlockSpec, series: &[PlainSeries]) -> Result<Bu
     let labels = series.iter().map(|series| &series.labels);
     let inputs = || labels.clone().zip(&columns).map(|(labels, samples)| BlockInput { labels, samples });
     let built = build(spec, inputs())?;
-    let in_files = build_in_files(
-        spec,
-        inputs(),
-        &std::env::temp_dir(),
-        crate::SeriesEncoding::for_cut(crate::IndexVersion::Fst),
-    )?;
+    let in_files = build_in_files(spec, inputs(), &std::env::temp_dir())?;
     assert_eq!(in_files.meta, built.meta, "sizes and checksums of both objects, wherever they are built");
     Ok(built)
 }

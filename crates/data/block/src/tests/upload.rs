@@ -186,35 +186,33 @@ async fn a_store_that_stays_away_is_unavailable_after_some_attempts() {
 }
 
 #[tokio::test]
-async fn a_stored_block_is_adopted_if_only_its_metadata_and_encoding_differ() {
+async fn a_stored_block_is_adopted_if_only_its_metadata_differs() {
     let dir = tempfile::tempdir().expect("a directory");
     let range = model::BlockRange::from_ms(0, 1000);
     let labels = super::support::labels(&[("__name__", "up")]);
-    let build = |spec: &crate::BlockSpec, value: f64, index| {
+    let build = |spec: &crate::BlockSpec, value: f64| {
         let mut samples = model::Samples::default();
         samples.push(range.start, value);
         let series = [crate::BlockInput { labels: &labels, samples: &samples }];
-        crate::build_in_files(spec, series, dir.path(), crate::SeriesEncoding::for_cut(index)).expect("valid")
+        crate::build_in_files(spec, series, dir.path()).expect("valid")
     };
     let store = std::sync::Arc::new(object_store::memory::InMemory::new());
     let mut spec = super::support::spec(range);
-    let first = build(&spec, 1.0, crate::IndexVersion::Fst);
+    let first = build(&spec, 1.0);
     crate::upload_merged(&*store, &first).await.expect("the store is empty");
 
     spec.metadata.push(model::MetricMetadata { family: "new".to_owned(), ..Default::default() });
-    for index in [crate::IndexVersion::Fst, crate::IndexVersion::SortedList] {
-        let second = build(&spec, 1.0, index);
-        assert!(matches!(crate::upload_merged(&*store, &second).await, Err(BlockError::Conflict { .. })));
-        let adopted = crate::adopt(store.clone(), second.meta, dir.path().to_owned()).await;
-        assert_eq!(adopted.expect("it has the same samples"), first.meta);
-    }
+    let second = build(&spec, 1.0);
+    assert!(matches!(crate::upload_merged(&*store, &second).await, Err(BlockError::Conflict { .. })));
+    let adopted = crate::adopt(store.clone(), second.meta, dir.path().to_owned()).await;
+    assert_eq!(adopted.expect("it has the same samples"), first.meta);
     // Other samples never get as far as the series' object.
-    let upload = crate::upload_merged(&*store, &build(&spec, 2.0, crate::IndexVersion::Fst)).await;
+    let upload = crate::upload_merged(&*store, &build(&spec, 2.0)).await;
     assert!(
         matches!(upload, Err(BlockError::Conflict { object, .. }) if object == first.meta.chunks_object.key)
     );
     spec.cut_index += 1;
-    let other = build(&spec, 1.0, crate::IndexVersion::Fst);
+    let other = build(&spec, 1.0);
     assert!(matches!(
         crate::adopt(store, other.meta, dir.path().to_owned()).await,
         Err(BlockError::Conflict { .. })
