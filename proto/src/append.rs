@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_keep_the_fields_that_earlier_releases_read() {
+    fn errors_keep_the_fields_that_the_last_release_reads() {
         let not_leader = |leader_address| AppendError::NotLeader { message: "x".to_owned(), leader_address };
         let cases: [(_, &[u8]); 5] = [
             (

@@ -31,7 +31,9 @@ use tower::util::BoxCloneSyncService;
 
 use self::in_flight::CountedCalls;
 use self::renewal::MemberConnections;
-pub use self::reserving::{RESERVED_MESSAGE_BYTES_MAX, reserving};
+pub use self::reserving::{
+    RESERVED_MESSAGE_BYTES_MAX, ResponseReservation, keep_reserved, reserving, response_memory_bytes,
+};
 use crate::guard::{CallGuard, GuardLayer, KEY};
 use crate::key::ClusterKeys;
 use crate::link::PeerConnection;

@@ -1,5 +1,6 @@
 //! The one table from error kind to gRPC code, HTTP status, Prometheus `errorType` and whether to retry.
 
+use memory::MemoryError;
 use model::ErrorKind;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -72,7 +73,8 @@ pub fn kind_of_status(status: &Status) -> ErrorKind {
 
 /// Returns whether a status comes from the transport: the peer did not answer.
 pub fn is_unreachable(status: &Status) -> bool {
-    std::error::Error::source(status).is_some()
+    // A reserving channel is the only other cause of a status with a source.
+    std::error::Error::source(status).is_some_and(|source| !source.is::<MemoryError>())
 }
 
 /// Returns whether a status may be a proxy's report that its server failed, or the end of a stream that a proxy cut short.
@@ -86,7 +88,7 @@ fn first_of(code: Code) -> Option<&'static ErrorRow> {
     ERROR_TABLE.iter().find(|row| row.code == code)
 }
 
-/// Metadata key for the name of the kind. Releases before 0.5.0 send it only where the code is ambiguous.
+/// Metadata key for the name of the kind.
 const KIND_KEY: &str = "norn-error-kind";
 /// Metadata key for the address of the leader.
 const LEADER_KEY: &str = "norn-leader";
@@ -114,8 +116,7 @@ pub fn not_leader(leader_address: Option<&str>) -> Status {
     status
 }
 
-/// Creates the response to a read that a replica has no memory for, and that the other replicas should be spared. Releases
-/// before 0.5.0 see only that the replica is unavailable.
+/// Creates the response to a read that a replica has no memory for, and that the other replicas should be spared.
 pub fn memory_short(message: impl Into<String>) -> Status {
     let mut status = status(ErrorKind::Unavailable, message);
     status.metadata_mut().insert(MEMORY_KEY, MetadataValue::from_static("1"));
@@ -127,7 +128,7 @@ pub fn is_memory_short(status: &Status) -> bool {
     status.metadata().contains_key(MEMORY_KEY)
 }
 
-/// Marks the refusal of a read that would have had enough memory alone. Releases before 0.9.0 neither set nor read the mark.
+/// Marks the refusal of a read that would have had enough memory alone.
 pub fn mark_memory_busy(mut status: Status) -> Status {
     status.metadata_mut().insert(MEMORY_BUSY_KEY, MetadataValue::from_static("1"));
     status

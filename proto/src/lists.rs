@@ -1,7 +1,7 @@
 //! Lists of label names, values and sets, joined into one field, so that protobuf does no work for each entry.
 //!
-//! An entry is its length as a varint, and its bytes. A querier asks for this form, and reads the other one too: a store of an
-//! earlier release answers with repeated fields.
+//! An entry is its length as a varint, and its bytes. A querier asks its ingesters and gateways for this form. Other clusters
+//! answer with repeated fields.
 
 use bytes::Bytes;
 use model::varint::{ByteCursor, ReadError, push_bytes};
@@ -117,10 +117,9 @@ impl StringsResponse {
         }
     }
 
-    /// Returns the list, whichever form it came in, and how heads were read.
+    /// Returns the joined list, and how heads were read.
     pub fn into_parts(self) -> (JoinedList, Vec<Served>) {
-        let repeated = JoinedList::new(self.values.iter().map(String::as_bytes));
-        (if repeated.is_empty() { JoinedList(self.joined) } else { repeated }, self.served)
+        (JoinedList(self.joined), self.served)
     }
 }
 
@@ -148,10 +147,9 @@ impl SeriesResponse {
         }
     }
 
-    /// Returns the list, whichever form it came in, and how heads were read.
+    /// Returns the joined list, and how heads were read.
     pub fn into_parts(self) -> (JoinedList, Vec<Served>) {
-        let repeated = JoinedList::new(self.labels.iter().map(|labels| &**labels));
-        (if repeated.is_empty() { JoinedList(self.joined) } else { repeated }, self.served)
+        (JoinedList(self.joined), self.served)
     }
 }
 
@@ -160,16 +158,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_give_the_same_list() {
+    fn a_joined_list_reads_back() {
         let texts = ["", "a", "é", &"x".repeat(300)].map(str::to_owned);
         let sets = texts.clone().map(|value| LabelSet::from_pairs([("pod", value)]));
-        for form in [ListForm::Repeated, ListForm::Joined] {
-            for count in 0..=texts.len() {
-                let (list, _) = StringsResponse::new(&texts[..count], form, Vec::new()).into_parts();
-                assert_eq!(list.texts().as_deref(), Ok(&texts[..count]));
-                let (list, _) = SeriesResponse::new(&sets[..count], form, Vec::new()).into_parts();
-                assert_eq!(list.label_sets().as_deref(), Ok(&sets[..count]));
-            }
+        for count in 0..=texts.len() {
+            let (list, _) = StringsResponse::new(&texts[..count], ListForm::Joined, Vec::new()).into_parts();
+            assert_eq!(list.texts().as_deref(), Ok(&texts[..count]));
+            let (list, _) = SeriesResponse::new(&sets[..count], ListForm::Joined, Vec::new()).into_parts();
+            assert_eq!(list.label_sets().as_deref(), Ok(&sets[..count]));
         }
     }
 

@@ -30,16 +30,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::QueryAdmission;
-use cluster::ClusterLevel;
 use futures::future::try_join_all;
 use model::{ErrorKind, ErrorReason, ShardId};
-use proto::connect::{Channel, MESSAGE_BYTES_MAX};
+use proto::connect::{Channel, MESSAGE_BYTES_MAX, reserving};
 use proto::error::{is_memory_busy, is_memory_short, is_unreachable, kind_of_status};
 use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{Scope, Served};
 use session::{KnownSession, PeerPath};
-use storage::{MemoryError, ReaderClass, StorageError};
+use storage::{MemoryError, MemoryPool, ReaderClass, StorageError};
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -67,6 +66,10 @@ pub(crate) enum CallError {
 
 impl From<Status> for CallError {
     fn from(status: Status) -> Self {
+        // This side's own channel has refused the response.
+        if let Some(error) = MemoryError::find_in(&status) {
+            return error.clone().into();
+        }
         if is_memory_short(&status) {
             // The other replicas hold the same heads, so the read would only fill their memory too.
             return Self::Local(StorageError::with_source(
@@ -114,6 +117,8 @@ pub(crate) struct ViewOptions<'a> {
     pub(crate) admission: &'a QueryAdmission,
     /// Notified when a peer begins to answer.
     pub(crate) begun: Option<&'a Arc<Notify>>,
+    /// Where the memory of a response is reserved before it is read; only for calls with one response.
+    pub(crate) response_memory: Option<&'a Arc<MemoryPool>>,
 }
 
 /// One peer's response, and how it read the requested heads.
@@ -189,11 +194,8 @@ impl DataNodes {
         Fut: Future<Output = Result<ServedResponse<T>, CallError>> + Send,
     {
         let partial = options.partial;
-        // Ingesters of earlier releases take one shard in a request.
-        let may_group_shards = self.session.state().level >= ClusterLevel::CALLS_BY_NODE;
         // A request has one start time, so shards share it only if their blocks end at the same time.
-        let groups = self
-            .group_by_leader(&plan.heads, |head| (head.from_ms, (!may_group_shards).then_some(head.shard)));
+        let groups = self.group_by_leader(&plan.heads, |head| head.from_ms);
         let heads = groups.iter().map(|group| self.read_heads(options, group, &call));
         let blocks = async { allow_missing(self.read_blocks(options, &plan.blocks, &call).await, partial) };
         let (blocks, heads) = futures::future::try_join(blocks, try_join_all(heads)).await?;
@@ -237,7 +239,10 @@ pub(crate) fn request_scope(options: ViewOptions<'_>, of: Of) -> Scope {
     }
 }
 
-pub(crate) fn store_client(channel: Channel) -> StoreClient<Channel> {
+pub(crate) fn store_client(options: ViewOptions<'_>, mut channel: Channel) -> StoreClient<Channel> {
+    if let Some(pool) = options.response_memory {
+        channel = reserving(channel, pool, ReaderClass::Dashboard, "querier");
+    }
     StoreClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
@@ -259,7 +264,7 @@ pub(crate) fn allow_missing<T>(
     }
 }
 
-/// Returns the kind of a status; a status from the transport has a source, and means that the peer is unreachable.
+/// Returns the kind of a status; one from the transport means that the peer is unreachable.
 pub(crate) fn kind_of(status: &Status) -> ErrorKind {
     if is_unreachable(status) { ErrorKind::Unavailable } else { kind_of_status(status) }
 }

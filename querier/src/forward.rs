@@ -18,7 +18,7 @@ use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use cluster::{ClusterLevel, ControlState, MemberRole, rendezvous};
+use cluster::{ControlState, MemberRole, rendezvous};
 use config::http_client::TlsClient;
 use config::{HttpUrl, UrlScheme};
 use http::header::{
@@ -167,11 +167,6 @@ async fn forward_request(State(forwarder): State<Arc<RequestForwarder>>, request
     let (mut parts, body) = request.into_parts();
     let caller = Caller::from_request(&parts.extensions);
     if caller.tenant().is_some() {
-        if session.state().level < ClusterLevel::TENANTS {
-            return retry_later(
-                "tenants need cluster level 4, which all members enforce: finish the upgrade (norn admin level)",
-            );
-        }
         set_tenant_headers(&mut parts.headers, &caller);
     }
     let memory = request_body::request_memory(&parts.extensions);

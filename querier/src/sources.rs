@@ -19,6 +19,7 @@ pub(crate) mod known;
 mod mixed_addresses;
 mod names;
 mod own;
+mod release;
 pub(crate) mod remote;
 mod remote_read;
 pub(crate) mod routes;

@@ -1,18 +1,21 @@
 //! Reserves the memory for a response before it is read, so that memory limits its size and no fixed number does.
 //!
 //! A gRPC message begins with its length. The channel reads that before the client allocates anything, and fails the call if
-//! the process has no room. The server needs to know nothing of this, so it may run any release.
+//! the process has no room. The server needs to know nothing of this.
+//!
+//! The reservation travels with the response. A caller that still has to convert the message keeps it by [`keep_reserved`].
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
 use http_body::Frame;
 use http_body_util::{BodyStream, StreamBody};
-use memory::{MemoryPool, MemoryReservation, ReaderClass};
+use memory::{MemoryPool, MemoryReservation, QueryMemory, ReaderClass};
 use model::ErrorKind;
-use tonic::Status;
+use prost::Message;
 use tonic::body::Body;
+use tonic::{Response, Status};
 use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
@@ -28,9 +31,14 @@ const COPIES: u64 = 3;
 /// Smaller responses are never refused. The empty result of a rule, for example, frees memory.
 const UNRESERVED_BYTES_MAX: u32 = 64 << 10;
 
-/// Returns a channel for calls with one response, which reserves the memory for that response until the call ends.
+/// The memory of a response from a [`reserving()`] channel; released when the last clone is dropped.
+#[derive(Clone, Debug, Default)]
+pub struct ResponseReservation(Arc<OnceLock<MemoryReservation>>);
+
+/// Returns a channel for calls with one response, which reserves the memory for that response until it is unwrapped or dropped.
 ///
-/// A call without room fails with kind `LimitExceeded`, and its message names this process by its `role`.
+/// A call without room fails with kind `LimitExceeded`. Its message names this process by its `role`, and its source is the
+/// [`memory::MemoryError`].
 pub fn reserving(
     channel: Channel,
     pool: &Arc<MemoryPool>,
@@ -38,9 +46,9 @@ pub fn reserving(
     role: &'static str,
 ) -> Channel {
     let pool = Arc::clone(pool);
-    BoxCloneSyncService::new(channel.map_response(move |response: http::Response<Body>| {
-        let reservation = pool.query_for(reader, u64::MAX, None).empty();
-        let mut memory = ResponseMemory { prefix: Vec::new(), reservation, role };
+    BoxCloneSyncService::new(channel.map_response(move |mut response: http::Response<Body>| {
+        let mut memory = ResponseMemory::new(pool.query_for(reader, u64::MAX, None), role);
+        response.extensions_mut().insert(memory.reservation.clone());
         let admit = move |frame: Result<Frame<Bytes>, Status>| -> Result<Frame<Bytes>, Status> {
             let frame = frame?;
             memory.admit(frame.data_ref().map_or(&[], |data| data))?;
@@ -50,15 +58,31 @@ pub fn reserving(
     }))
 }
 
-/// The memory of one response.
+/// Returns the message of a response, and the memory that a [`reserving()`] channel has reserved for it.
+pub fn keep_reserved<T>(response: Response<T>) -> (T, ResponseReservation) {
+    let (_, message, mut extensions) = response.into_parts();
+    (message, extensions.remove().unwrap_or_default())
+}
+
+/// Returns the memory that a response takes while it exists both encoded and decoded, in its sender or its receiver.
+pub fn response_memory_bytes(message: &impl Message) -> u64 {
+    COPIES * message.encoded_len() as u64
+}
+
+/// Watches the bytes of one response for its length.
 struct ResponseMemory {
     /// As much of the prefix as has arrived.
     prefix: Vec<u8>,
-    reservation: MemoryReservation,
+    memory: QueryMemory,
+    reservation: ResponseReservation,
     role: &'static str,
 }
 
 impl ResponseMemory {
+    fn new(memory: QueryMemory, role: &'static str) -> Self {
+        Self { prefix: Vec::new(), memory, reservation: ResponseReservation::default(), role }
+    }
+
     /// Looks at the next bytes of the response, and reserves its memory if they complete its length.
     fn admit(&mut self, bytes: &[u8]) -> Result<(), Status> {
         let missing = PREFIX_BYTES - self.prefix.len();
@@ -72,19 +96,23 @@ impl ResponseMemory {
             return Ok(());
         }
         let needed = COPIES * u64::from(length);
-        self.reservation.grow(needed).map_err(|error| {
+        let reservation = self.memory.reserve(needed).map_err(|error| {
             let role = self.role;
             let text = format!("the {role} has no memory for a response that needs {needed} bytes: {error}");
-            status(ErrorKind::LimitExceeded, text)
-        })
+            let mut refusal = status(ErrorKind::LimitExceeded, text);
+            refusal.set_source(Arc::new(error));
+            refusal
+        })?;
+        self.reservation.0.set(reservation).expect("the length is complete only once");
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use memory::{MemoryAccount, QueryMemory};
+    use memory::{MemoryAccount, MemoryError};
+    use tonic::Request;
     use tonic::service::Routes;
-    use tonic::{Request, Response};
 
     use super::*;
     use crate::connect::{Connector, MESSAGE_BYTES_MAX};
@@ -129,19 +157,30 @@ mod tests {
         {
             let (mut client, pool) = connect(memory_bytes);
             let request = InstantRequest { time_ms: bytes as i64, ..InstantRequest::default() };
-            let response = client.instant(request).await;
+            let response = client.instant(request).await.map(Response::into_inner);
             assert_eq!((response.is_ok(), pool.used()), (fits, 0), "{bytes} bytes in {memory_bytes}");
             match response {
-                Ok(response) => assert_eq!(response.get_ref().samples[0].labels.len(), bytes),
+                Ok(response) => assert_eq!(response.samples[0].labels.len(), bytes),
                 Err(status) => {
                     assert_eq!(kind_of_status(&status), ErrorKind::LimitExceeded);
                     assert!(!is_unreachable(&status), "the server is not to blame");
+                    assert!(MemoryError::caused(&status), "{status}");
                     for part in ["the ruler has", &format!("of its {memory_bytes} bytes"), "more memory"] {
                         assert!(status.message().contains(part), "{status}");
                     }
                 }
             }
         }
+    }
+
+    #[tokio::test]
+    async fn the_caller_can_keep_the_reservation() {
+        let (mut client, pool) = connect(4 << 20);
+        let request = InstantRequest { time_ms: 1 << 20, ..InstantRequest::default() };
+        let (message, reservation) = keep_reserved(client.instant(request).await.unwrap());
+        assert_eq!(pool.used(), response_memory_bytes(&message));
+        drop(reservation);
+        assert_eq!(pool.used(), 0);
     }
 
     #[tokio::test]
@@ -154,10 +193,9 @@ mod tests {
     fn the_memory_is_reserved_once_however_the_length_is_divided() {
         let bytes = [0, 0, 0x10, 0, 0, 9, 9, 9, 9, 9, 9];
         for piece_bytes in 1..=bytes.len() {
-            let reservation = QueryMemory::unlimited().empty();
-            let mut memory = ResponseMemory { prefix: Vec::new(), reservation, role: "ruler" };
+            let mut memory = ResponseMemory::new(QueryMemory::unlimited(), "ruler");
             bytes.chunks(piece_bytes).for_each(|piece| memory.admit(piece).unwrap());
-            assert_eq!(memory.reservation.bytes(), COPIES << 20);
+            assert_eq!(memory.reservation.0.get().map(MemoryReservation::bytes), Some(COPIES << 20));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Deletes of series: through every shard's log, into the catalogue, and to every querier.
 //!
-//! From level 4 on the catalogue first opens the delete, so that it can be listed and cancelled whatever happens next.
+//! The catalogue first opens the delete, so that it can be listed and cancelled whatever happens next.
 //!
 //! 1. The leader of each shard appends the order to its log and masks the samples in its head; its response contains the entry's
 //!    index.
@@ -18,8 +18,8 @@ use std::time::Duration;
 use api::{Admin, DeleteStatus};
 use async_trait::async_trait;
 use cluster::{
-    ClusterLevel, ClusterRetention, ControlCommand, ControlState, DeleteId, DeleteOrder, HistoryChange,
-    MatcherText, MemberRole, ShardDelete, StateError, delete,
+    ClusterRetention, ControlCommand, ControlState, DeleteId, DeleteOrder, HistoryChange, MatcherText,
+    MemberRole, ShardDelete, StateError, delete,
 };
 use config::norn::BlockedQuery;
 use model::{ErrorKind, ErrorReason, Matcher, NodeId, ShardId, TimeRange, TimestampMs};
@@ -73,21 +73,19 @@ impl SeriesDeletes {
         let selectors = order.selector_texts().join(" or ");
         tracing::info!(%id, selectors, start_ms = order.start_ms.0, end_ms = order.end_ms.0, "deleting series");
         let at_ms = (self.now_ms)();
-        let is_undoable = self.session()?.state().level >= ClusterLevel::UNDO;
-        // The control group refuses a replacement below its level, before anything is deleted.
-        if is_undoable || replaced_by.is_some() {
-            let order = order.clone();
-            let change = match replaced_by {
-                Some(replaced_by) => HistoryChange::OpenReplacement { order, replaced_by, at_ms },
-                None => HistoryChange::OpenDelete { order, at_ms },
-            };
-            self.propose(&ControlCommand::ChangeHistory { change }).await?;
-            // A state that has the order also has every shard that began before it.
-            self.known(|state| state.catalogue.knows_delete(id)).await?;
-        }
+        let change = match replaced_by {
+            Some(replaced_by) => HistoryChange::OpenReplacement { order: order.clone(), replaced_by, at_ms },
+            None => HistoryChange::OpenDelete { order: order.clone(), at_ms },
+        };
+        self.propose(&ControlCommand::ChangeHistory { change }).await?;
+        // A state that has the order also has every shard that began before it.
+        self.known(|state| state.catalogue.knows_delete(id)).await?;
         let shards: Vec<ShardId> = self.session()?.state().shard_ids().collect();
-        let request =
-            |shard: &ShardId| DeleteRequest { shard: shard.0, order: order.encode().into(), is_undoable };
+        let request = |shard: &ShardId| DeleteRequest {
+            shard: shard.0,
+            order: order.encode().into(),
+            is_undoable: true,
+        };
         let shards =
             futures::future::try_join_all(shards.iter().map(|shard| self.take(request(shard)))).await?;
         self.propose(&ControlCommand::RequestDelete { order, shards, at_ms }).await?;
@@ -96,7 +94,7 @@ impl SeriesDeletes {
                 && state.catalogue.delete(id).is_none_or(|request| !request.is_open)
         };
         self.reached_by_all(self.known(is_noted).await?).await?;
-        tracing::info!(%id, selectors, is_undoable, "series deleted");
+        tracing::info!(%id, selectors, "series deleted");
         let state = self.session()?.state();
         let kept =
             state.catalogue.delete(id).map(|request| state.catalogue.intervals_kept_by(&request.order));
@@ -145,16 +143,13 @@ impl SeriesDeletes {
     /// Submits the order to one shard.
     async fn take(&self, request: DeleteRequest) -> Result<ShardDelete, StorageError> {
         let shard = ShardId(request.shard);
-        let state = self.session()?.state();
-        let published_until_ms =
-            (state.level >= ClusterLevel::DELETES_BY_TIME).then(|| state.catalogue.published_until_ms(shard));
+        let published_until_ms = Some(self.session()?.state().catalogue.published_until_ms(shard));
         let call = |channel| {
             let mut client = IngestClient::new(channel);
             let request = request.clone();
             async move { Ok(client.delete(request).await?.into_inner()) }
         };
-        let copying = if request.is_undoable { COPY_TIMEOUT } else { Duration::ZERO };
-        let taken = self.data_nodes()?.call_leader(shard, copying, call).await;
+        let taken = self.data_nodes()?.call_leader(shard, COPY_TIMEOUT, call).await;
         let DeleteResponse { index, frozen_until_ms } = taken.map_err(|error| match error.kind {
             ErrorKind::LimitExceeded => StorageError { kind: ErrorKind::Unavailable, ..error },
             _ => error,
@@ -232,17 +227,6 @@ impl Admin for SeriesDeletes {
     }
 
     async fn block_query(&self, block: BlockedQuery) -> Result<(), StorageError> {
-        let (needed, what, remedy) = if block.dashboard.is_empty() {
-            (ClusterLevel::BLOCKED_QUERIES, "through the API", "use norn.blocked_queries")
-        } else {
-            (ClusterLevel::BLOCKED_PANELS, "a dashboard", "block its queries by their text")
-        };
-        if self.session()?.state().level < needed {
-            let message = format!(
-                "blocking {what} needs cluster level {needed}: finish the upgrade (norn admin level), or {remedy}"
-            );
-            return Err(StorageError::new(ErrorKind::Unavailable, message));
-        }
         let block = query_blocks::to_stored(block);
         self.session()?.propose(&ControlCommand::BlockQuery { block: block.clone() }).await?;
         tracing::info!(
@@ -294,18 +278,11 @@ impl Admin for SeriesDeletes {
     }
 
     async fn cancel_delete(&self, id: &str) -> Result<(), StorageError> {
-        let invalid = |text| StorageError::new(ErrorKind::Invalid, text);
         let id = DeleteId::try_from(id.to_owned())
             .map_err(|error| StorageError::from_reason(ErrorKind::Invalid, ErrorReason::from_cause(error)))?;
         let state = self.session()?.state();
         if !state.catalogue.knows_delete(id) {
             return Err(StorageError::new(ErrorKind::NotFound, format!("there is no delete {id}")));
-        }
-        if state.level < ClusterLevel::UNDO {
-            return Err(invalid(format!(
-                "delete {id} is final, like all before cluster level {}",
-                ClusterLevel::UNDO
-            )));
         }
         let change = HistoryChange::CancelDelete { delete: id, at_ms: (self.now_ms)() };
         self.propose(&ControlCommand::ChangeHistory { change }).await.map_err(|error| match error.kind {

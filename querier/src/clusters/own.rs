@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Completeness, QueryAdmission};
-use cluster::{ClusterLevel, ControlState};
+use cluster::ControlState;
 use model::labels::METRIC_NAME;
 use model::{Matcher, TimeRange, TimestampMs};
 use parking_lot::RwLock;
@@ -127,7 +127,6 @@ impl OwnCluster {
             own_metrics: Arc::clone(&scanned.metrics),
             external,
             start_ms: start_ms(&state).filter(|_| all_published),
-            reports_changes: true,
             outage: self.describe_outage(&state),
             ..KnownCluster::default()
         })
@@ -150,10 +149,7 @@ impl OwnCluster {
         loop {
             tokio::time::sleep(PROBE_PAUSE).await;
             let view = views.pin_view(Completeness::Strict, QueryAdmission::EXEMPT);
-            // Ingesters of earlier levels may not know the request.
-            if view.state.level >= ClusterLevel::CALLS_BY_NODE
-                && let Ok(plan) = view.all_heads()
-            {
+            if let Ok(plan) = view.all_heads() {
                 view.data_nodes.probe_shards(view.options(), &plan.heads).await;
             }
         }

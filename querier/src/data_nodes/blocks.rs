@@ -237,7 +237,7 @@ impl DataNodes {
             let begun = Arc::new(Notify::new());
             let channel = self.channel_of(&path).map_err(GatewayFailure::Final)?;
             // The hedge and the probe below each need their own signal that the response has begun.
-            let client = store_client(noticing(noticing(channel, options.begun), Some(&begun)));
+            let client = store_client(options, noticing(noticing(channel, options.begun), Some(&begun)));
             tokio::select! {
                 biased;
                 response = call(client, scope.clone()) => break response,

@@ -332,7 +332,7 @@ where
             [head] => Of::Shard(scope(head)),
             _ => Of::Shards(ShardsScope { shards: heads.iter().map(scope).collect() }),
         };
-        let client = store_client(noticing(channel, Some(begun)));
+        let client = store_client(self.options, noticing(channel, Some(begun)));
         match (self.call)(client.clone(), request_scope(self.options, of.clone())).await {
             Err(CallError::Status(status)) if is_large_read(&status) => self.nodes.metrics.large_reads.inc(),
             response => return response,
@@ -456,6 +456,7 @@ mod tests {
             reads: &reads,
             admission: &admission,
             begun: None,
+            response_memory: None,
         };
         let head = HeadScope { shard: ShardId(1), from_ms: TimestampMs(0), index_min: 0 };
         let call = |_: StoreClient<Channel>, scope: Scope| answer(scope);

@@ -3,10 +3,9 @@
 use model::LabelSet;
 use proto::connect::Channel;
 use proto::lists::{JoinedList, ListError};
-use proto::pack::PackableMessage;
 use proto::store::LabelsRequest;
 use proto::store::store_client::StoreClient;
-use storage::{MemoryError, MemoryReservation, QueryMemory, StorageError};
+use storage::{MemoryReservation, QueryMemory, StorageError};
 
 use super::select::in_time;
 use super::{CallError, ServedResponse};
@@ -21,10 +20,7 @@ const LIST_COPIES: usize = 2;
 pub(crate) enum ListCall<'a> {
     Names,
     Values(&'a str),
-    /// Series in one message, which every release can send.
     Series,
-    /// Series in frames.
-    SeriesFrames,
 }
 
 /// One peer's list, not yet read, and the memory for reading it.
@@ -92,8 +88,7 @@ pub(crate) async fn list(
             let request = LabelsRequest { name: name.to_owned(), ..request };
             in_time(client.label_values(request)).await?.into_inner().into_parts()
         }
-        ListCall::Series => in_time(client.series(request)).await?.into_inner().into_parts(),
-        ListCall::SeriesFrames => return receive_frames(client, request, memory).await,
+        ListCall::Series => return receive_frames(client, request, memory).await,
     };
     let mut memory = memory.empty();
     reserve_frame(&list, &mut memory)?;
@@ -122,14 +117,4 @@ async fn receive_frames(
 fn reserve_frame(frame: &JoinedList, memory: &mut MemoryReservation) -> Result<(), CallError> {
     let bytes = frame.decoded_bytes(ENTRY_OVERHEAD_BYTES) * LIST_COPIES;
     memory.grow(bytes as u64).map_err(|error| CallError::Local(error.into()))
-}
-
-/// Reserves the memory to convert a list that has arrived as one message. Afterwards it counts by the allocator's figure.
-pub(crate) fn reserve_for_message(
-    message: &impl PackableMessage,
-    memory: &QueryMemory,
-) -> Result<MemoryReservation, MemoryError> {
-    /// Decoded labels take about twice their encoded size, and the response is one more copy.
-    const COPIES: usize = 3;
-    memory.reserve((COPIES * message.encoded_len()) as u64)
 }

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     fn state(gateways: usize) -> ControlState {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         let settings = ClusterSettings {
             name: "test".into(),
             uuid: String::new(),

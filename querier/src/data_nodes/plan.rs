@@ -112,7 +112,7 @@ mod tests {
 
     fn state_with(blocks: &[(u128, u32, i64, i64)]) -> ControlState {
         let map = ShardMap::even(vec![vec![NodeId(1)]; 2]);
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         state.apply(ControlCommand::PlaceShards { map });
         for (id, shard, start_ms, end_ms) in blocks {
             let meta = BlockMeta {
@@ -146,7 +146,7 @@ mod tests {
         check(&state, (150, 140), &[], &[]);
         check(&state_with(&[]), (0, 0), &[(1, i64::MIN), (2, i64::MIN)], &[]);
         assert_eq!(
-            plan(&ControlState::default(), TimeRange::ALL, None).unwrap_err().kind,
+            plan(&ControlState::newest(), TimeRange::ALL, None).unwrap_err().kind,
             ErrorKind::Unavailable
         );
     }

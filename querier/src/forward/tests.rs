@@ -109,7 +109,7 @@ async fn a_server_that_wants_tls_is_no_fault_of_the_sender() {
 
 #[tokio::test]
 async fn ingesters_of_the_own_zone_share_a_sender_and_silent_ones_come_last() {
-    let mut state = ControlState::default();
+    let mut state = ControlState::newest();
     let settings = ClusterSettings {
         name: "test".to_owned(),
         uuid: String::new(),

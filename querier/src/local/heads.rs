@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use model::{ErrorKind, MetricMetadata, SeriesCardinality, SeriesExemplars};
-use proto::connect::Channel;
+use proto::connect::{Channel, keep_reserved};
 use proto::convert::{cardinality_from_wire, exemplars_from_wire, metadata_from_wire};
 use proto::store::store_client::StoreClient;
 use proto::store::{CardinalityRequest, ExemplarsRequest, MetadataRequest};
@@ -12,14 +12,18 @@ use selection::ExternalLabels;
 use storage::{LabelRequest, LabelResponse, StorageError};
 
 use super::view::ClusterView;
-use crate::data_nodes::lists::reserve_for_message;
 use crate::data_nodes::select::in_time;
-use crate::data_nodes::{CallError, PartResponses};
+use crate::data_nodes::{CallError, PartResponses, ViewOptions};
 
 /// Each shard is asked for this multiple of the wanted entries, and for a minimum number. Series are spread over shards by
 /// hash, so an entry that is large overall is then rarely missing from a shard's response.
 const ENTRIES_FACTOR: usize = 4;
 const ENTRIES_MIN: usize = 1000;
+
+/// Returns the options of a view for responses that come in one message, whose memory the channel reserves.
+fn reserving_options(view: &ClusterView) -> ViewOptions<'_> {
+    ViewOptions { response_memory: Some(view.engine.memory()), ..view.options() }
+}
 
 /// Returns the exemplars of all shards, sorted by the labels of their series.
 pub(crate) async fn exemplars(
@@ -35,8 +39,7 @@ pub(crate) async fn exemplars(
     let call = |mut client: StoreClient<Channel>, scope| {
         let request = ExemplarsRequest { scope: Some(scope), ..base.clone() };
         async move {
-            let mut response = in_time(client.exemplars(request)).await?.into_inner();
-            let _reservation = reserve_for_message(&response, &view.engine.memory_up_to(u64::MAX))?;
+            let (mut response, _reservation) = keep_reserved(in_time(client.exemplars(request)).await?);
             let served = std::mem::take(&mut response.served);
             let found = exemplars_from_wire(response).map_err(|error| {
                 let text = format!("a peer sent malformed labels: {error}");
@@ -46,7 +49,7 @@ pub(crate) async fn exemplars(
         }
     };
     let plan = view.all_heads()?;
-    let response = view.data_nodes.read_plan(view.options(), &plan, call).await;
+    let response = view.data_nodes.read_plan(reserving_options(view), &plan, call).await;
     let PartResponses { parts, warnings } = view.check_response(response).await?;
     let mut found: Vec<SeriesExemplars> = parts.into_iter().flatten().collect();
     found.iter_mut().for_each(|series| series.labels = view.external.attach(&series.labels));
@@ -73,14 +76,13 @@ pub(crate) async fn cardinality(
     let call = |mut client: StoreClient<Channel>, scope| {
         let request = CardinalityRequest { scope: Some(scope), entries_max: requested };
         async move {
-            let mut response = in_time(client.cardinality(request)).await?.into_inner();
-            let _reservation = reserve_for_message(&response, &view.engine.memory_up_to(u64::MAX))?;
+            let (mut response, _reservation) = keep_reserved(in_time(client.cardinality(request)).await?);
             let served = std::mem::take(&mut response.served);
             Ok((cardinality_from_wire(response), served))
         }
     };
     let plan = view.all_heads()?;
-    let response = view.data_nodes.read_plan(view.options(), &plan, call).await;
+    let response = view.data_nodes.read_plan(reserving_options(view), &plan, call).await;
     let mut total = SeriesCardinality::default();
     view.check_response(response).await?.parts.into_iter().for_each(|part| total.merge(part));
     total.metrics.truncate(entries_max);
@@ -97,13 +99,12 @@ pub(crate) async fn metadata(
     let call = |mut client: StoreClient<Channel>, scope| {
         let request = MetadataRequest { scope: Some(scope), family: family.to_owned() };
         async move {
-            let response = in_time(client.metadata(request)).await?.into_inner();
-            let _reservation = reserve_for_message(&response, &view.engine.memory_up_to(u64::MAX))?;
+            let (response, _reservation) = keep_reserved(in_time(client.metadata(request)).await?);
             Ok((response.metadata, response.served))
         }
     };
     let plan = view.all_heads()?;
-    let response = view.data_nodes.read_plan(view.options(), &plan, call).await;
+    let response = view.data_nodes.read_plan(reserving_options(view), &plan, call).await;
     let PartResponses { parts, warnings } = view.check_response(response).await?;
     let entries: BTreeSet<_> = parts.into_iter().flatten().map(metadata_from_wire).collect();
     Ok(view.labelled(entries.into_iter().collect(), None, warnings))

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::TRUNCATED;
-use cluster::ClusterLevel;
 use model::labels::METRIC_NAME;
 use model::{ErrorKind, LabelSet, MatchOp, Matcher, TimeRange};
 use proto::convert::{matcher_to_wire, matchers_to_wire};
@@ -102,8 +101,7 @@ impl ClusterView {
     ) -> Result<LabelResponse<LabelSet>, StorageError> {
         let wire_request = self.labels_request(request);
         let peer_limit = Some(wire_request.limit as usize).filter(|limit| *limit > 0);
-        let PartResponses { parts: lists, mut warnings } =
-            self.list(self.series_call(), wire_request).await?;
+        let PartResponses { parts: lists, mut warnings } = self.list(ListCall::Series, wire_request).await?;
         // Decoding and sorting a long list would hold up the pushes that this querier passes on.
         let size =
             WorkLength::short_if(lists.iter().map(PeerList::size_bytes).sum::<u64>() <= INLINE_BYTES_MAX);
@@ -166,15 +164,6 @@ impl ClusterView {
         Ok(responses)
     }
 
-    /// Returns the call by which all members of the cluster can list series.
-    fn series_call(&self) -> ListCall<'static> {
-        if self.state.level >= ClusterLevel::SERIES_FRAMES {
-            ListCall::SeriesFrames
-        } else {
-            ListCall::Series
-        }
-    }
-
     async fn texts(
         &self,
         call: ListCall<'_>,
@@ -223,7 +212,7 @@ impl ClusterView {
         for selector in &mut wire_request.selectors {
             selector.matchers.push(absent.clone());
         }
-        let PartResponses { parts, warnings } = self.list(self.series_call(), wire_request).await?;
+        let PartResponses { parts, warnings } = self.list(ListCall::Series, wire_request).await?;
         Ok(PartResponses { parts: parts.iter().map(|list| !list.is_empty()).collect(), warnings })
     }
 

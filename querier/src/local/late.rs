@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use cluster::{ClusterLevel, ControlState};
+use cluster::ControlState;
 use model::{ErrorKind, ShardId, TimeRange, TimestampMs};
 use storage::{DataMark, StorageError};
 
@@ -18,13 +18,12 @@ const WAIT: ChangesWait = ChangesWait { timeout: Duration::from_secs(3), stale_a
 
 /// Returns how far before its blocks a shard accepts samples, ms.
 pub(crate) fn window_ms(state: &ControlState) -> i64 {
-    let settings = state.settings.as_ref().filter(|_| state.level >= ClusterLevel::LATE_SAMPLES);
-    settings.map_or(0, |settings| settings.late_window_ms())
+    state.settings.as_ref().map_or(0, |settings| settings.late_window_ms())
 }
 
-/// Returns the heads of a view whose blocks answer for a part of a range; none before late samples are accepted.
+/// Returns the heads of a view whose blocks answer for a part of a range.
 fn behind_blocks(view: &ClusterView, range: TimeRange) -> Vec<HeadScope> {
-    if view.state.level < ClusterLevel::LATE_SAMPLES || range.is_empty() {
+    if range.is_empty() {
         return Vec::new();
     }
     let is_in_view = |shard: &ShardId| view.shards.as_ref().is_none_or(|shards| shards.contains(shard));

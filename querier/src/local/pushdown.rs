@@ -14,7 +14,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use model::{ErrorKind, NodeId, SelectedForm, SeriesForm, ShardId, TimeRange, TimestampMs};
+use model::{ErrorKind, NodeId, ShardId, TimeRange, TimestampMs};
 use proto::connect::Channel;
 use proto::convert::forms_from_wire;
 use proto::error::kind_of_status;
@@ -272,7 +272,7 @@ async fn evaluate_over_heads(
         return Ok(None);
     }
     let call = |client: StoreClient<Channel>, scope| {
-        evaluate_at_peer(view, client, build_request(view, fragment.clone(), scope), range, memory)
+        evaluate_at_peer(view, client, build_request(view, fragment.clone(), scope), memory)
     };
     // A fragment's result has no place for the warning about a missing shard, so that is left to the read of raw samples.
     if view.partial && view.data_nodes.down_shards.has_any(&node.heads) {
@@ -325,7 +325,7 @@ async fn evaluate_at_gateway(
     // The gateway chooses among these. Finer blocks right before the range tell it that no intervals are needed there.
     let blocks = view.plan(widest_search_range(&view.state, range))?.blocks;
     let call = |client: StoreClient<Channel>, scope| {
-        evaluate_at_peer(view, client, build_request(view, fragment.clone(), scope), range, memory)
+        evaluate_at_peer(view, client, build_request(view, fragment.clone(), scope), memory)
     };
     let mut last_error = StorageError::new(ErrorKind::Unavailable, "no gateway is live");
     for node in gateways.iter().take(GATEWAYS_ASKED_MAX) {
@@ -362,7 +362,6 @@ async fn evaluate_at_peer(
     view: &ClusterView,
     mut client: StoreClient<Channel>,
     request: EvaluateRequest,
-    range: TimeRange,
     memory: &QueryMemory,
 ) -> Result<ServedResponse<Option<ResultFrames>>, CallError> {
     let shards = shards_of(view, &request);
@@ -383,12 +382,9 @@ async fn evaluate_at_peer(
         }
         next_message = in_time(stream.try_next()).await?;
     }
-    if frames.is_empty() {
-        return Ok((None, served));
-    }
-    // A peer of an earlier release reports no forms, and evaluates only canonical series.
-    let all_canonical = || vec![SelectedForm::new(&[], range, SeriesForm::default())];
-    view.forms.add(&shards, forms.map_or_else(all_canonical, forms_from_wire)).map_err(CallError::Local)?;
+    // Without the forms that it has read, a result cannot be merged with others.
+    let Some(forms) = forms.filter(|_| !frames.is_empty()) else { return Ok((None, served)) };
+    view.forms.add(&shards, forms_from_wire(forms)).map_err(CallError::Local)?;
     Ok((Some(ResultFrames { frames, reservation }), served))
 }
 

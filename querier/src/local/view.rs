@@ -118,6 +118,7 @@ impl ClusterView {
             reads: &self.reads,
             admission: &self.admission,
             begun: None,
+            response_memory: None,
         }
     }
 

@@ -371,7 +371,6 @@ impl ClustersApi for ClustersService {
         request: Request<WireSelectRequest>,
     ) -> Result<Response<Self::SelectStream>, Status> {
         let request = request.into_inner();
-        let is_wanted = request.scope.as_ref().is_some_and(|scope| scope.wants_heartbeats);
         let (class, classes) = watch::channel(QueryClass::default());
         let parts = self.clone().selected_parts(request, class).boxed();
         let heartbeat = |QueryClass { is_large, reads_blocks }| SelectPart {
@@ -379,11 +378,7 @@ impl ClustersApi for ClustersService {
             reads_blocks,
             ..SelectPart::default()
         };
-        Ok(Response::new(if is_wanted {
-            with_heartbeats(parts, classes, heartbeat).await?
-        } else {
-            parts.await?
-        }))
+        Ok(Response::new(with_heartbeats(parts, classes, heartbeat).await?))
     }
 
     async fn evaluate(
@@ -391,16 +386,11 @@ impl ClustersApi for ClustersService {
         request: Request<EvaluateRequest>,
     ) -> Result<Response<Self::EvaluateStream>, Status> {
         let request = request.into_inner();
-        let is_wanted = request.scope.as_ref().is_some_and(|scope| scope.wants_heartbeats);
         let (class, classes) = watch::channel(QueryClass::default());
         let parts = self.clone().evaluated_parts(request, class).boxed();
         let heartbeat =
             |QueryClass { is_large, reads_blocks }| EvaluatePart { frame: None, is_large, reads_blocks };
-        Ok(Response::new(if is_wanted {
-            with_heartbeats(parts, classes, heartbeat).await?
-        } else {
-            parts.await?
-        }))
+        Ok(Response::new(with_heartbeats(parts, classes, heartbeat).await?))
     }
 
     async fn changes(&self, request: Request<ChangesRequest>) -> Result<Response<ChangesResponse>, Status> {
@@ -464,7 +454,7 @@ impl ClustersApi for ClustersService {
             async move { view.metadata(family).await }
         };
         let mut found = self.read(scope, run).await?;
-        // The caller may be of a release that knows no marks.
+        // The marks of owners stay within the cluster.
         batch::owners::unmark_metadata(&mut found.values);
         let metadata = found.values.iter().map(metadata_to_wire).collect();
         Ok(listed(&MetadataResponse { metadata, served: Vec::new() }, found.warnings))

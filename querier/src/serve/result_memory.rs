@@ -1,5 +1,6 @@
 //! Refuses the result of a rule if the querier has no memory to send it. A query's own reservation ends with its evaluation.
 
+use proto::connect::response_memory_bytes;
 use proto::error::memory_short;
 use proto::query::query_server::Query;
 use proto::query::{InstantRequest, InstantResponse, ReachRequest, ReachResponse};
@@ -7,7 +8,6 @@ use storage::ReaderClass;
 use tonic::{Request, Response, Status};
 
 use super::rules::InstantService;
-use crate::data_nodes::lists::reserve_for_message;
 
 /// The service of rulers, with that check.
 pub(crate) struct ReservedResults(pub(crate) InstantService);
@@ -18,7 +18,7 @@ impl Query for ReservedResults {
         let response = self.0.instant(request).await?;
         let memory = self.0.queries.engine().memory().query_for(ReaderClass::Rule, u64::MAX, None);
         // The message is encoded right after this, and then counts by the allocator's figure.
-        let _reservation = reserve_for_message(response.get_ref(), &memory).map_err(|error| {
+        let _reservation = memory.reserve(response_memory_bytes(response.get_ref())).map_err(|error| {
             memory_short(format!("the querier has no memory to send the result: {error}"))
         })?;
         Ok(response)

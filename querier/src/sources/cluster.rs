@@ -209,7 +209,7 @@ impl Source for RemoteQuerier {
     }
 
     async fn changes(&self, since: &DataMark, selects: &[SelectRequest]) -> Option<SourceChanges> {
-        if !self.clusters.iter().all(|known| known.reports_changes) {
+        if self.clusters.iter().any(KnownCluster::is_assumed) {
             return None;
         }
         let mark = |known: &KnownCluster| Some(mark_to_wire(&known.uuid, since.clusters.get(&known.uuid)?));

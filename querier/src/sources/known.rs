@@ -37,10 +37,6 @@ pub(crate) struct KnownCluster {
     /// The `since` of its entry at a querier of its path, ms. Unlike `since_ms`, it is also set where no older cluster is known,
     /// because a querier above may know one.
     pub(crate) takeover_ms: Option<TimestampMs>,
-    /// Whether it is read through a querier before 0.8.0, which does not announce `takeover_ms`.
-    pub(crate) is_takeover_unknown: bool,
-    /// Whether it can say which samples have changed. Release 0.2.0 cannot, nor can it pass the question on.
-    pub(crate) reports_changes: bool,
     /// Why the announcing querier cannot read all of it.
     pub(crate) outage: Option<String>,
     pub(crate) presence: Presence,
@@ -85,8 +81,7 @@ impl KnownCluster {
             // Only clusters that are ready have labels that count for `since` and `mirror_of`.
             ready: !configured.is_empty(),
             external: configured.clone(),
-            // This is only a guess. Without it, readers before 0.8.0 would need this cluster for every query, and would
-            // never ask Thanos.
+            // This is only a guess. Without it, every query would need this cluster, and Thanos would never be asked.
             own_values: configured.keys().map(|name| (name.clone(), Some(BTreeSet::new()))).collect(),
             presence: Presence::Assumed { reason },
             ..Self::default()
@@ -267,8 +262,8 @@ impl From<&KnownCluster> for wire::Cluster {
             since_ms: known.since_ms.map(|time| time.0),
             until_ms: known.until_ms.map(|time| time.0),
             takeover_ms: known.takeover_ms.map(|time| time.0),
-            reports_takeover: !known.is_takeover_unknown,
-            reports_changes: known.reports_changes,
+            reports_takeover: true,
+            reports_changes: !known.is_assumed(),
             outage: known.outage.clone().unwrap_or_default(),
             presence: presence.into(),
             absence: known.absence().unwrap_or_default().to_owned(),
@@ -287,10 +282,6 @@ impl From<wire::Cluster> for KnownCluster {
         };
         let reason = wire.absence.as_str().into();
         let presence = match wire.presence() {
-            // Before 0.8.0, only the form of its id shows that a cluster is assumed.
-            WirePresence::Live if wire.uuid.contains('/') && wire.path.last() != Some(&wire.uuid) => {
-                Presence::Assumed { reason: NOT_ANSWERED.into() }
-            }
             WirePresence::Live => Presence::Live,
             WirePresence::Away => Presence::Away { reason },
             WirePresence::Assumed => Presence::Assumed { reason },
@@ -299,8 +290,6 @@ impl From<wire::Cluster> for KnownCluster {
             presence,
             is_reported: wire.is_reported,
             takeover_ms: wire.takeover_ms.map(TimestampMs),
-            // A querier has no entry for its own cluster.
-            is_takeover_unknown: !wire.reports_takeover && wire.path.first() != Some(&wire.uuid),
             uuid: wire.uuid,
             name: wire.name,
             ready: wire.ready,
@@ -311,7 +300,6 @@ impl From<wire::Cluster> for KnownCluster {
             path: wire.path,
             since_ms: wire.since_ms.map(TimestampMs),
             until_ms: wire.until_ms.map(TimestampMs),
-            reports_changes: wire.reports_changes,
             outage: Some(wire.outage).filter(|outage| !outage.is_empty()),
         }
     }
@@ -441,7 +429,6 @@ mod tests {
         sent.own_values =
             [("cluster".to_owned(), None), ("x".to_owned(), Some(["y".to_owned()].into()))].into();
         sent.own_metrics = alerts_about_us();
-        sent.reports_changes = true;
         sent.outage = Some("no leader".to_owned());
         (sent.since_ms, sent.until_ms) = (Some(TimestampMs(3)), Some(TimestampMs(4)));
         sent.takeover_ms = Some(TimestampMs(2));
@@ -456,17 +443,11 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_hub_assumes_is_known_by_its_id() {
-        for (sent, expected) in [(known("hub/eu", &["hub"]), true), (known("a/b", &["hub", "a/b"]), false)] {
-            assert_eq!(KnownCluster::from(wire::Cluster::from(&sent)).is_assumed(), expected, "{sent:?}");
-        }
-    }
-
-    #[test]
-    fn an_earlier_hub_may_hide_a_takeover() {
-        for (sent, expected) in [(known("1", &["hub", "1"]), true), (known("1", &["1"]), false)] {
-            let earlier = wire::Cluster { reports_takeover: false, ..wire::Cluster::from(&sent) };
-            assert_eq!(KnownCluster::from(earlier).is_takeover_unknown, expected, "{sent:?}");
+    fn the_last_release_gets_the_fields_that_it_needs() {
+        let assumed = KnownCluster::assume("hub/eu".to_owned(), "eu", &BTreeMap::new(), NOT_ANSWERED.into());
+        for (sent, reports_changes) in [(known("1", &["hub", "1"]), true), (assumed, false)] {
+            let wire = wire::Cluster::from(&sent);
+            assert_eq!((wire.reports_changes, wire.reports_takeover), (reports_changes, true), "{sent:?}");
         }
     }
 

@@ -313,11 +313,6 @@ impl RemoteQuerier {
         self.status.mixed.as_ref().map(|mixed| self.named(&mixed.message))
     }
 
-    /// Returns how long a select or an evaluation may be silent.
-    fn stream_silence(&self) -> SilenceLimit {
-        if self.status.sends_heartbeats { SilenceLimit::HEARTBEATS } else { SilenceLimit::NONE }
-    }
-
     /// Asks one of the entry's queriers. Asks others too if it is or seems unreachable or, where `hedge` allows, is slow.
     async fn ask<T, F, Fut>(
         &self,
@@ -405,15 +400,15 @@ impl RemoteQuerier {
         request: &SelectRequest,
         memory: &QueryMemory,
     ) -> Result<PartSet, StorageError> {
-        // Release 0.2.0 does not read the limit in the scope.
-        let series_limit = request.series_limit.unwrap_or(usize::MAX).min(self.options.series_max) as u64;
-        let select = store::SelectRequest { series_limit, ..select_to_wire(request) };
-        let wire = WireSelectRequest { scope: Some(self.query_scope(clusters)), select: Some(select) };
+        let wire = WireSelectRequest {
+            scope: Some(self.query_scope(clusters)),
+            select: Some(select_to_wire(request)),
+        };
         let call = |mut client: RemoteClient| {
             let wire = wire.clone();
             async move { self.read(client.select(wire).await?, request, memory).await }
         };
-        let hedge = (HedgePolicy::WhenLost, self.stream_silence());
+        let hedge = (HedgePolicy::WhenLost, SilenceLimit::HEARTBEATS);
         self.usage.timed(self.ask(RemoteSource::Cluster(self.name()), hedge, call)).await
     }
 
@@ -428,7 +423,7 @@ impl RemoteQuerier {
         let mut set = PartSet { series: Vec::new(), warnings, memory: memory.empty(), coarse: None };
         let refused = |error: MemoryError| CallError::Local(error.into());
         let mut received = ReceivedBytes { total: &self.received, bytes: 0 };
-        // Without heartbeats, the first part arrives only after the whole select has finished.
+        // Silence before the first part is left to the hedges.
         let mut next = parts.message().await?;
         while let Some(part) = next {
             self.adopt_class(QueryClass { is_large: part.is_large, reads_blocks: part.reads_blocks })?;

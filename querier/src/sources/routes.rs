@@ -93,8 +93,7 @@ fn find_lister(known: &KnownCluster) -> Option<&String> {
 }
 
 /// Drops each assumed cluster if another querier lists a cluster with the same labels and time range: both are the same
-/// cluster. Two entries of one querier's list are different clusters, even with equal labels. Behind a querier that does
-/// not announce takeovers, a cluster cannot be told from its successor, so both stay.
+/// cluster. Two entries of one querier's list are different clusters, even with equal labels.
 pub(crate) fn drop_answered_assumptions(own: Option<&KnownCluster>, routes: &mut [Vec<KnownCluster>]) {
     // One at a time, so that one of several equal assumptions stays.
     for entry in (0..routes.len()).rev() {
@@ -103,12 +102,10 @@ pub(crate) fn drop_answered_assumptions(own: Option<&KnownCluster>, routes: &mut
             let is_same = |other: &KnownCluster| {
                 other.external == assumed.external
                     && other.times() == assumed.times()
-                    && !other.is_takeover_unknown
                     && find_lister(other) != find_lister(assumed)
             };
             if assumed.is_assumed()
                 && !assumed.external.is_empty()
-                && !assumed.is_takeover_unknown
                 && own.into_iter().chain(routes.iter().flatten()).any(is_same)
             {
                 routes[entry].remove(position);
@@ -184,7 +181,6 @@ mod tests {
             ..known(uuid, path)
         };
         let rebuilt = KnownCluster { since_ms: Some(TimestampMs(5)), ..known("1", &["x", "1"]) };
-        let behind_earlier = |known: KnownCluster| KnownCluster { is_takeover_unknown: true, ..known };
         for (first, second, expected) in [
             (assumed("me/eu", &[]), known("1", &["x", "1"]), vec!["1"]),
             (assumed("x/eu", &["x"]), known("1", &["1"]), vec!["1"]),
@@ -192,8 +188,6 @@ mod tests {
             (assumed("me/eu", &[]), known("1", &["1"]), vec!["me/eu", "1"]),
             (assumed("x/eu", &["x"]), known("1", &["x", "1"]), vec!["x/eu", "1"]),
             (assumed("me/eu", &[]), rebuilt, vec!["me/eu", "1"]),
-            (assumed("me/eu", &[]), behind_earlier(known("1", &["x", "1"])), vec!["me/eu", "1"]),
-            (behind_earlier(assumed("x/eu", &["x"])), known("1", &["1"]), vec!["x/eu", "1"]),
         ] {
             let mut routes = [vec![first], vec![second]];
             drop_answered_assumptions(None, &mut routes);

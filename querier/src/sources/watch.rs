@@ -6,17 +6,20 @@
 //!
 //! A querier that cannot read a cluster may merely be cut off from that cluster. So the watch moves to another querier
 //! if that one can read more.
+//!
+//! A querier whose release is too old counts as one that does not answer. It is greeted again and again, so its upgrade is noticed.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::pending;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use config::norn::RemoteCluster;
+use futures::TryFutureExt as _;
 use futures::future::join_all;
 use proto::clusters::clusters_client::ClustersClient;
-use proto::clusters::{Announcement, Cluster, LabelsRequest, Scope, WatchRequest};
+use proto::clusters::{Announcement, WatchRequest};
 use proto::connect::{Channel, MESSAGE_BYTES_MAX};
 use proto::foreign::Pings;
 use service::ServiceContext;
@@ -31,6 +34,7 @@ use super::connections::EntryConnections;
 use super::known::{KnownCluster, NOT_ANSWERED};
 use super::mixed_addresses::{self, AnnouncedAt, MixedAddresses};
 use super::names::{EntryNames, LookupError};
+use super::release::{OldRelease, check_release};
 use crate::ClusterConfigError;
 use crate::metrics::EntryMetrics;
 
@@ -98,10 +102,8 @@ pub(crate) struct WatchedStatus {
     pub(crate) clusters: Option<Arc<Vec<KnownCluster>>>,
     /// The external labels that stand in for an announcement; empty if none are configured.
     pub(crate) configured_labels: Arc<BTreeMap<String, String>>,
-    /// The release of the querier that announced them.
+    /// The release of the querier that announced them, or that was refused for it since.
     pub(crate) release: String,
-    /// Whether that querier sends heartbeats while it works on a read.
-    pub(crate) sends_heartbeats: bool,
     /// The sources of Thanos that it reads as a hub, and does not pass on.
     pub(crate) thanos_sources: Arc<[String]>,
     /// When its last message arrived.
@@ -133,16 +135,6 @@ impl WatchedStatus {
 
     pub(super) fn announced(&self) -> &[KnownCluster] {
         self.clusters.as_deref().map_or(&[], Vec::as_slice)
-    }
-
-    /// Refuses what a querier before 0.7.0 announces while it does not know its cluster: nothing, or only the clusters that it reads.
-    fn check_complete(&self, announcement: &Announcement) -> Result<(), WatchError> {
-        let has_lost_own = self.own_cluster().is_some() && find_own_cluster(announcement).is_none();
-        let is_trusted = announcement.is_complete || announcement.unchanged;
-        if !is_trusted && (announcement.clusters.is_empty() || has_lost_own) {
-            return Err(WatchError::Incomplete);
-        }
-        Ok(())
     }
 
     /// Records a round in which no querier answered.
@@ -287,8 +279,8 @@ enum WatchError {
     Silent(Duration),
     #[error("it stopped")]
     Stopped,
-    #[error("it does not know its cluster yet")]
-    Incomplete,
+    #[error(transparent)]
+    OldRelease(#[from] OldRelease),
     #[error("it can read no more than the watched querier")]
     NoBetter,
     #[error("the entry's addresses lead elsewhere now")]
@@ -297,25 +289,11 @@ enum WatchError {
     Status(tonic::Status),
 }
 
-/// Returns the cluster to which the announcing querier belongs.
-fn find_own_cluster(announcement: &Announcement) -> Option<&Cluster> {
-    announcement.clusters.iter().find(|cluster| cluster.path.first() == Some(&cluster.uuid))
-}
-
 /// Ranks a querier by what it can read in full: first by whether that includes its own cluster, then by the number of
 /// clusters.
 fn rank_readable(clusters: &[KnownCluster]) -> (bool, usize) {
     let readable = || clusters.iter().filter(|known| known.problem().is_none());
     (readable().any(KnownCluster::is_announced_by_member), readable().count())
-}
-
-/// Fails if a querier before 0.7.0 is still starting, and does not know its own cluster yet. Such a querier announces
-/// only other clusters, just as a hub does. So it is asked to read no cluster at all: a hub succeeds, while a starting
-/// querier fails, since it cannot rule out that its own cluster is meant.
-async fn check_not_starting(client: &mut ClustersClient<Channel>) -> Result<(), WatchError> {
-    let request = LabelsRequest { scope: Some(Scope::default()), labels: None };
-    let response = tokio::time::timeout(FIRST_WORD_MAX, client.label_names(request)).await;
-    response.map_err(|_| WatchError::NoResponse)?.map(drop).map_err(WatchError::Status)
 }
 
 /// Returns the next message of a watch, or why there is none.
@@ -338,39 +316,44 @@ impl EntryFollower {
             let errors = self.look_up().await;
             let addresses = Arc::clone(&self.status.borrow().addresses);
             let began = Instant::now();
-            match self.connections.reach(&addresses, |channel| self.begin_watch(channel)).await {
-                Ok((address, watch)) => self.follow_watch(address.to_owned(), watch).await,
+            let old_release = OnceLock::new();
+            let note_old_release = |error: &WatchError| {
+                if let WatchError::OldRelease(old) = error {
+                    old_release.get_or_init(|| old.clone());
+                }
+            };
+            let greet = |channel| self.begin_watch(channel).inspect_err(note_old_release);
+            let reasons = match self.connections.reach(&addresses, greet).await {
+                Ok((address, watch)) => {
+                    self.follow_watch(address.to_owned(), watch).await;
+                    continue;
+                }
+                Err(reasons) => reasons,
+            };
+            match old_release.get() {
+                // Such a querier may well answer reads, so they prove nothing.
+                Some(old) => self.mark_refused(old),
                 // A read was answered meanwhile, so the entry is up: a load balancer sent only the watches to dead
                 // servers.
-                Err(_) if self.connections.has_answered_since(began) => {}
-                Err(reasons) => {
+                None if self.connections.has_answered_since(began) => continue,
+                None => {
                     let reasons: Vec<String> =
                         errors.iter().map(ToString::to_string).chain(reasons).collect();
                     self.mark_unreachable(&reasons.join("; "));
-                    tokio::time::sleep(PAUSE).await;
                 }
             }
+            tokio::time::sleep(PAUSE).await;
         }
     }
 
     /// Begins to watch the querier on a channel; else returns why it does not answer.
     async fn begin_watch(&self, channel: Channel) -> Result<BegunWatch, WatchError> {
-        let watch = self.open_watch(channel).await?;
-        if watch.first.is_complete || find_own_cluster(&watch.first).is_some() {
-            return Ok(watch);
-        }
-        check_not_starting(&mut client(watch.channel.clone())).await?;
-        // It may have learnt of its cluster between the announcement and the check.
-        self.open_watch(watch.channel).await
-    }
-
-    async fn open_watch(&self, channel: Channel) -> Result<BegunWatch, WatchError> {
         let mut client = client(channel.clone());
         let response = tokio::time::timeout(FIRST_WORD_MAX, client.watch(WatchRequest {})).await;
         let mut stream =
             response.map_err(|_| WatchError::NoResponse)?.map_err(WatchError::Status)?.into_inner();
         let first = next_announcement(&mut stream, FIRST_WORD_MAX).await?;
-        self.status.borrow().check_complete(&first)?;
+        check_release(&first.release)?;
         Ok(BegunWatch { channel, first, stream })
     }
 
@@ -432,6 +415,21 @@ impl EntryFollower {
                 warn!(cluster = self.config.name, error = reason, "remote cluster unreachable");
             }
             status.record_absence(reason, Instant::now());
+            is_news
+        });
+    }
+
+    /// Records that only queriers of an old release answer. This reason replaces any other at once, since it names the remedy.
+    fn mark_refused(&self, old: &OldRelease) {
+        let reason = old.to_string();
+        self.status.send_if_modified(|status| {
+            let is_news = status.health.absence().as_deref() != Some(&reason);
+            if is_news {
+                warn!(cluster = self.config.name, error = reason, "remote cluster refused");
+                status.health = EntryHealth::Away { reason: reason.into() };
+                status.release.clone_from(&old.release);
+            }
+            status.reason_set_at = Some(Instant::now());
             is_news
         });
     }
@@ -504,8 +502,7 @@ impl EntryFollower {
                 self.measure(address, &channel).await;
                 measured_at = Some(Instant::now());
             }
-            let next = next_announcement(&mut stream, SILENCE_MAX).await;
-            match next.and_then(|next| self.status.borrow().check_complete(&next).map(|()| next)) {
+            match next_announcement(&mut stream, SILENCE_MAX).await {
                 Ok(next) => self.record_announcement(address, next),
                 Err(error) => return error,
             }
@@ -560,7 +557,6 @@ impl EntryFollower {
                 self.compare_labels(&clusters);
                 status.clusters = Some(Arc::new(clusters));
                 status.release = announcement.release;
-                status.sends_heartbeats = announcement.sends_heartbeats;
                 status.thanos_sources = announcement.thanos_sources.into();
             }
             !was_live || !announcement.unchanged
@@ -571,27 +567,6 @@ impl EntryFollower {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn cluster(uuid: &str, querier: &str) -> Cluster {
-        Cluster { uuid: uuid.to_owned(), path: vec![querier.to_owned()], ..Cluster::default() }
-    }
-
-    #[test]
-    fn an_earlier_release_that_leaves_out_its_cluster_has_announced_nothing() {
-        let new = WatchedStatus::default();
-        let clusters = Some(Arc::new(vec![cluster("eu", "eu").into()]));
-        let member = WatchedStatus { clusters, ..WatchedStatus::default() };
-        for (case, status, clusters, is_complete, is_accepted) in [
-            ("a starting member", &new, vec![], false, false),
-            ("a restarting member that reads us", &member, vec![cluster("us", "random")], false, false),
-            ("a member of a new cluster", &member, vec![cluster("eu-2", "eu-2")], false, true),
-            ("a hub", &new, vec![cluster("us", "random")], false, true),
-            ("an empty hub of this release", &member, vec![], true, true),
-        ] {
-            let announcement = Announcement { clusters, is_complete, ..Announcement::default() };
-            assert_eq!(status.check_complete(&announcement).is_ok(), is_accepted, "{case}");
-        }
-    }
 
     #[test]
     fn the_reason_for_an_absence_changes_rarely() {

@@ -1,7 +1,7 @@
 //! The firing alarms of the cluster, or of a querier without one, for the page Alerts.
 //!
 //! A querier learns their causes from its own heartbeats, so the list needs neither a ruler nor an Alertmanager. To other
-//! clusters it travels as a group of rules without expressions, which queriers of every release pass on.
+//! clusters it travels as a group of rules without expressions, which other queriers pass on like any other.
 
 use std::convert::Infallible;
 use std::sync::Arc;

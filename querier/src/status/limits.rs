@@ -29,7 +29,6 @@ pub(crate) async fn ask(view: &ClusterView, values_max: usize) -> Result<SeriesL
         full_ingesters: full.map(|member| member.name.clone()).collect(),
         ..SeriesLimits::default()
     };
-    // Below the cluster level that introduces limits, ingesters do not support the request.
     if limits.label.is_empty() && limits.total == 0 {
         return Ok(found);
     }

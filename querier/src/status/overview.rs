@@ -231,12 +231,8 @@ fn to_receiver(progress: ReceiverProgress) -> ReceiverStatus {
     let behind_ms =
         progress.waiting_since_ms.map_or(0, |since_ms| TimestampMs::now().0.saturating_sub(since_ms));
     let skipped = progress.skipped_from_ms.map(TimestampMs).zip(progress.skipped_until_ms.map(TimestampMs));
-    let mut skipped_spans: Vec<_> =
+    let skipped_spans =
         progress.skipped.iter().map(|span| (TimestampMs(span.from_ms), TimestampMs(span.until_ms))).collect();
-    // Releases before 0.8.0 report only the span that covers all.
-    if skipped_spans.is_empty() {
-        skipped_spans.extend(skipped);
-    }
     ReceiverStatus {
         name: progress.name,
         behind_seconds: behind_ms.max(0) as u64 / 1000,

@@ -73,16 +73,11 @@ impl ChosenClusters {
             warnings.extend(missing);
             for mut group in found.groups {
                 group.file = format!("{}:{}", remote.name(), group.file);
-                // Releases before 0.5.0 do not name the cluster.
-                if let ([only], "") = (remote.clusters.as_slice(), group.cluster.as_str()) {
-                    group.cluster.clone_from(&only.uuid);
-                }
                 // A hub adds its alarms to each response, and may be asked for several of its clusters apart.
                 let is_same = |other: &Group| {
                     lists_alarms(other) && other.file == group.file && other.cluster == group.cluster
                 };
-                let is_repeated =
-                    lists_alarms(&group) && !group.cluster.is_empty() && groups.iter().any(is_same);
+                let is_repeated = lists_alarms(&group) && groups.iter().any(is_same);
                 groups.extend((!is_repeated).then_some(group));
             }
         }

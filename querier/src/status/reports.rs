@@ -3,13 +3,9 @@
 use std::time::Duration;
 
 use cluster::ClusterMember;
-use proto::connect::AddressError;
-use proto::pack::PackableMessage;
+use proto::connect::{AddressError, ResponseReservation, keep_reserved};
 use session::ClusterSession;
-use storage::{MemoryError, MemoryReservation, QueryMemory};
 use tonic::{Response, Status};
-
-use crate::data_nodes::lists::reserve_for_message;
 
 /// How long a scraper or ruler may take to report its targets or rules.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,26 +23,21 @@ pub(super) enum ReportError {
     OverviewTimeout(Duration),
     #[error("{}", .0.message())]
     Status(#[from] Status),
-    #[error("the querier has no memory for its list: {0}")]
-    Memory(#[from] MemoryError),
 }
 
 /// Waits for the response of a scraper or ruler.
 pub(super) async fn await_report<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, ReportError> {
-    let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.map_err(|_| ReportError::Timeout)?;
-    Ok(response?.into_inner())
+    Ok(await_list(call).await?.0)
 }
 
-/// Waits for a response that may be long, and drops it unless there is memory to pass it on.
-pub(super) async fn await_list<T: PackableMessage>(
+/// Waits for a response that may be long, and returns it with the memory that its channel has reserved for passing it on.
+pub(super) async fn await_list<T>(
     call: impl Future<Output = Result<Response<T>, Status>>,
-    memory: QueryMemory,
-) -> Result<(T, MemoryReservation), ReportError> {
-    let list = await_report(call).await?;
-    let reservation = reserve_for_message(&list, &memory)?;
-    Ok((list, reservation))
+) -> Result<(T, ResponseReservation), ReportError> {
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.map_err(|_| ReportError::Timeout)?;
+    Ok(keep_reserved(response?))
 }
 
 /// Returns the warning that a member's part of a response is missing.

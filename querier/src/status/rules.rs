@@ -12,13 +12,13 @@ use async_trait::async_trait;
 use cluster::{ClusterMember, ControlState, MemberRole};
 use futures::future::join_all;
 use model::{LabelSet, TimestampMs};
-use proto::connect::{Channel, RESERVED_MESSAGE_BYTES_MAX, reserving};
+use proto::connect::{Channel, RESERVED_MESSAGE_BYTES_MAX, ResponseReservation, reserving};
 use proto::rules::rules_client::RulesClient;
 use proto::rules::{
     self as wire, AlertmanagersRequest, AlertmanagersResponse, GroupsRequest, GroupsResponse,
 };
 use session::ClusterSession;
-use storage::{MemoryPool, MemoryReservation, ReaderClass, StorageError};
+use storage::{MemoryPool, ReaderClass, StorageError};
 
 use super::reports::{ReportError, await_list, await_report, describe_missing, describe_outdated_state};
 
@@ -40,13 +40,13 @@ impl RulersPort {
         &self,
         ruler: &ClusterMember,
         alerts: AlertList,
-    ) -> Result<(GroupsResponse, MemoryReservation), ReportError> {
+    ) -> Result<(GroupsResponse, ResponseReservation), ReportError> {
         let request = GroupsRequest {
             without_alerts: alerts == AlertList::LeftOut,
             alert_limit: alerts.limit(),
             only_recordings: false,
         };
-        await_list(self.client(ruler)?.groups(request), self.memory.query(u64::MAX)).await
+        await_list(self.client(ruler)?.groups(request)).await
     }
 
     async fn ask_alertmanagers(&self, ruler: &ClusterMember) -> Result<AlertmanagersResponse, ReportError> {
@@ -159,7 +159,6 @@ pub(crate) fn group_from_wire(
         scope: match (group.has_scope, group.reads_own) {
             (false, _) => GroupScope::Named,
             (true, true) => GroupScope::Own,
-            // Also the scope `own` of a release before 0.5.0, which does not say which one is set.
             (true, false) => GroupScope::All,
         },
         name: group.name,
@@ -189,8 +188,7 @@ fn rule_from_wire(rule: wire::Rule, alerts: AlertList) -> Rule {
             for_seconds: rule.for_seconds,
             keep_firing_for_seconds: rule.keep_firing_for_seconds,
             annotations: rule.annotations.into_iter().collect(),
-            // A ruler of the first release sends no state.
-            state: if rule.state.is_empty() { "unknown".to_owned() } else { rule.state },
+            state: rule.state,
             alerts: (alerts != AlertList::LeftOut).then(active),
         }
     } else {

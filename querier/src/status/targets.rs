@@ -11,14 +11,14 @@ use async_trait::async_trait;
 use cluster::{ClusterMember, ControlState, MemberRole};
 use futures::future::join_all;
 use model::{ErrorKind, LabelSet, Matcher, MetricMetadata, MetricType, TimestampMs};
-use proto::connect::{Channel, RESERVED_MESSAGE_BYTES_MAX, reserving};
+use proto::connect::{Channel, RESERVED_MESSAGE_BYTES_MAX, ResponseReservation, reserving};
 use proto::convert::target_matchers_to_wire;
 use proto::scrape::scrape_client::ScrapeClient;
 use proto::scrape::{
     self as wire, RelabelStepsRequest, TargetMetadataRequest, TargetsRequest, TargetsResponse,
 };
 use session::ClusterSession;
-use storage::{MemoryPool, MemoryReservation, ReaderClass, StorageError};
+use storage::{MemoryPool, ReaderClass, StorageError};
 use tonic::Code;
 
 use super::reports::{ReportError, await_list, await_report, describe_missing, describe_outdated_state};
@@ -35,7 +35,7 @@ impl ScrapersPort {
         &self,
         scraper: &ClusterMember,
         filter: &TargetFilter,
-    ) -> Result<(TargetsResponse, MemoryReservation), ReportError> {
+    ) -> Result<(TargetsResponse, ResponseReservation), ReportError> {
         let mut client = self.client(scraper)?;
         let request = TargetsRequest {
             scrape_pool: filter.scrape_pool.clone(),
@@ -44,7 +44,7 @@ impl ScrapersPort {
             dropped_limit: filter.dropped_max.map(|count| count as u64),
             reads_packed_labels: true,
         };
-        await_list(client.targets(request), self.memory.query(u64::MAX)).await
+        await_list(client.targets(request)).await
     }
 
     fn client(&self, scraper: &ClusterMember) -> Result<ScrapeClient<Channel>, ReportError> {
@@ -131,7 +131,7 @@ impl TargetsSource for ScrapersPort {
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
         let ask = async |scraper: &ClusterMember| {
             let mut client = self.client(scraper)?;
-            await_list(client.metadata(request.clone()), self.memory.query(u64::MAX)).await
+            await_list(client.metadata(request.clone())).await
         };
         let responses = join_all(scrapers.iter().map(|scraper| ask(scraper))).await;
         let mut found = TargetsMetadata::default();
@@ -218,10 +218,6 @@ pub(crate) fn active(target: wire::Target) -> ActiveTarget {
 
 /// Returns a dropped target; `None` if its labels are malformed.
 fn dropped(target: wire::DroppedTarget) -> Option<DroppedTarget> {
-    let discovered_labels = if target.packed_labels.is_empty() {
-        LabelSet::from_pairs(target.discovered_labels)
-    } else {
-        LabelSet::from_bytes(&target.packed_labels).ok()?
-    };
+    let discovered_labels = LabelSet::from_bytes(&target.packed_labels).ok()?;
     Some(DroppedTarget { scrape_pool: target.scrape_pool, discovered_labels })
 }

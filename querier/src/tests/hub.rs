@@ -5,12 +5,23 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::QueryLimits;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use bytes::{Buf as _, BufMut as _, Bytes};
+use cluster::RELEASE;
 use config::norn::{ClusterAddress, NornConfig, RemoteCluster};
+use futures::StreamExt as _;
+use http_body::Frame;
+use http_body_util::{BodyStream, StreamBody};
 use model::BlockId;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tonic::service::Routes;
 
 use crate::tests::support::peer::{PeerPart, TestPeer};
 use crate::tests::support::{TestCluster, block};
@@ -22,11 +33,20 @@ struct TestFleet {
     hub: Arc<TestCluster>,
     eu: TestCluster,
     ingester: Arc<TestPeer>,
+    /// The release that `eu` announces.
+    release: watch::Sender<&'static str>,
 }
 
 impl TestFleet {
     /// Starts the cluster `eu` and a hub. Each lane of either runs one query.
     async fn start() -> Self {
+        let fleet = Self::start_with(RELEASE).await;
+        fleet.wait_for(PANEL, is_whole).await;
+        fleet
+    }
+
+    /// Starts both, and does not wait until the hub reads the cluster.
+    async fn start_with(release: &'static str) -> Self {
         let queries = QueryLimits { concurrency_max: 1, ..QueryLimits::default() };
         let config = QuerierConfig { queries, ..QuerierConfig::default() };
         let eu = TestCluster::found(config.clone(), &[("cluster", "eu")]).await;
@@ -45,13 +65,26 @@ impl TestFleet {
             mirror_of: None,
         });
         let shutdown = eu.context.shutdown().cancelled_owned();
-        tokio::spawn(proto::connect::serve_public(listener, eu.querier.cluster_routes(), None, shutdown));
+        let (release, releases) = watch::channel(release);
+        let routes = eu.querier.cluster_routes().into_axum_router();
+        let routes = Routes::from(routes.layer(from_fn_with_state(releases, announce_release)));
+        tokio::spawn(proto::connect::serve_public(listener, routes, None, shutdown));
         let global = GlobalQueries { querier_mode: QuerierMode::Tier, timeout: None };
         let hub = TestCluster::found(QuerierConfig { norn: Arc::new(norn), global, ..config }, &[]).await;
-        while !is_whole(&hub.fetch(PANEL).await.1) {
+        Self { hub: Arc::new(hub), eu, ingester, release }
+    }
+
+    /// Asks the hub until its answer is as expected.
+    async fn wait_for(&self, path: &str, is_expected: impl Fn(&Value) -> bool) {
+        let began = tokio::time::Instant::now();
+        loop {
+            let (_, body) = self.hub.fetch(path).await;
+            if is_expected(&body) {
+                return;
+            }
+            assert!(began.elapsed() < Duration::from_secs(60), "{path}: {body}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Self { hub: Arc::new(hub), eu, ingester }
     }
 
     /// Sends the hub a panel that never ends, and returns once the ingester works on it. With `is_large`, that calls it large first.
@@ -68,6 +101,38 @@ impl TestFleet {
         tokio::spawn(async move { while events.recv().await.is_some() {} });
         panel
     }
+}
+
+/// Puts a release into the announcements of a watch, and ends the watch when that release changes, as a restart would.
+async fn announce_release(
+    State(mut releases): State<watch::Receiver<&'static str>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if !request.uri().path().ends_with("/Watch") {
+        return next.run(request).await;
+    }
+    let release = *releases.borrow_and_update();
+    let rewrite = move |frame: Frame<Bytes>| frame.map_data(|messages| with_release(messages, release));
+    next.run(request).await.map(|body| {
+        let frames = BodyStream::new(body).map(move |frame| frame.map(rewrite));
+        Body::new(StreamBody::new(frames.take_until(async move { releases.changed().await })))
+    })
+}
+
+/// Appends the field `release` to each gRPC message. In protobuf, the last value of a field counts.
+fn with_release(mut messages: Bytes, release: &str) -> Bytes {
+    const RELEASE_KEY: u8 = 2 << 3 | 2;
+    let field = [&[RELEASE_KEY, release.len() as u8], release.as_bytes()].concat();
+    let mut out = Vec::new();
+    while messages.has_remaining() {
+        out.put_u8(messages.get_u8());
+        let length = messages.get_u32();
+        out.put_u32(length + field.len() as u32);
+        out.put(messages.split_to(length as usize));
+        out.put_slice(&field);
+    }
+    out.into()
 }
 
 fn is_whole(answer: &Value) -> bool {
@@ -122,6 +187,35 @@ async fn a_slow_cluster_is_left_out_just_before_the_timeout() {
     assert_eq!(status, 200, "{body}");
     assert!(body["warnings"][0].as_str().unwrap().ends_with("it is slow"), "{body}");
     assert!(began.elapsed() > Duration::from_millis(10_500), "{body}");
+}
+
+#[tokio::test]
+async fn a_cluster_of_an_old_release_is_missing_until_it_is_upgraded() {
+    let refusal = |theirs: &str| {
+        format!(
+            "it runs {theirs}, and norn {RELEASE} reads only 0.9.0 or newer: upgrade that cluster to 0.9.0"
+        )
+    };
+    let says = |text: &Value, reason: &str| text.as_str().is_some_and(|text| text.ends_with(reason));
+    let old = refusal("norn 0.8.0");
+    let fleet = TestFleet::start_with("0.8.0").await;
+    fleet.wait_for(PANEL, |body| says(&body["warnings"][0], &old)).await;
+    let (status, body) = fleet.hub.fetch("query?query=sum(up)&time=110&partial_response=false").await;
+    assert!(status == 503 && says(&body["error"], &old), "{body}");
+    let stores = fleet.hub.fetch("stores").await.1.to_string();
+    assert!(stores.contains(&old) && stores.contains(r#""release":"0.8.0""#), "{stores}");
+    let has_gauge = |value: u8| {
+        let line = format!("norn_querier_remote_up{{entry=\"eu\"}} {value}");
+        fleet.hub.context.metrics().encode().contains(&line)
+    };
+    fleet.wait_for("stores", |_| has_gauge(0)).await;
+
+    fleet.release.send_replace("0.9.0");
+    fleet.wait_for(PANEL, |body| is_whole(body) && has_gauge(1)).await;
+
+    // The cluster goes on answering these reads, which must not keep it in use.
+    fleet.release.send_replace("");
+    fleet.wait_for(PANEL, |body| says(&body["warnings"][0], &refusal("an unknown release"))).await;
 }
 
 #[tokio::test]

@@ -200,8 +200,6 @@ async fn a_silent_leader_is_not_waited_for_alone() {
 async fn one_call_reads_all_shards_of_a_leader() {
     let (cluster, leader, _) = without_leader(ReplicaStatus::default(), QuerierConfig::default()).await;
     *leader.down.lock() = None;
-    cluster.control.raise_level();
-    cluster.settle().await;
     for path in QUERIES.into_iter().chain(["series?match[]=up", "label/__name__/values", "metadata"]) {
         leader.calls.store(0, Ordering::Relaxed);
         cluster.data(path).await;
@@ -214,8 +212,6 @@ async fn a_follower_is_asked_beside_a_slow_leader_but_not_for_every_call() {
     let status = ReplicaStatus { how: How::Follower, ..ReplicaStatus::default() };
     let (cluster, leader, follower) = without_leader(status, QuerierConfig::default()).await;
     *leader.down.lock() = None;
-    cluster.control.raise_level();
-    cluster.settle().await;
     for _ in 0..20 {
         cluster.data(QUERIES[1]).await;
     }
@@ -308,8 +304,6 @@ async fn a_leader_whose_connection_fails_within_a_response_is_not_asked_again() 
     let status = ReplicaStatus { how: How::Follower, ..ReplicaStatus::default() };
     let (cluster, leader, _) = without_leader(status, QuerierConfig::default()).await;
     *leader.down.lock() = None;
-    cluster.control.raise_level();
-    cluster.settle().await;
     let channel = cluster.connector.channel("ingester-1").expect("it is served");
     cluster.connector.redirect("ingester-1", Channel::new(channel.map_response(break_body)));
     let (_, body) = cluster.fetch(QUERIES[1]).await;

@@ -54,6 +54,7 @@ impl TestCluster {
             },
             ingesters: Vec::new(),
         });
+        control.raise_level();
         let replicas =
             ["ingester-1", "ingester-2"].map(|name| control.add_member(MemberRole::Ingester, name, name));
         control.apply(ControlCommand::PlaceShards { map: ShardMap::even(vec![replicas.to_vec(); 2]) });

@@ -4,33 +4,19 @@
 use std::sync::Mutex;
 
 use model::{SelectedForm, SeriesForm};
-use storage::{SelectRequest, StorageError};
+use storage::SelectRequest;
 
 /// The forms that the selects of one fragment have found.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct FormReport {
-    /// Whether the caller compares the forms. Those of releases before 0.4.0 do not.
-    is_compared: bool,
     forms: Mutex<Vec<SelectedForm>>,
 }
 
 impl FormReport {
-    /// Creates an empty report.
-    pub fn new(is_compared: bool) -> Self {
-        Self { is_compared, forms: Mutex::default() }
-    }
-
     /// Records the form of the series that a select has found.
-    ///
-    /// # Errors
-    /// [`StorageError::indivisible`] for a form that is not canonical, unless the caller compares forms.
-    pub fn add(&self, request: &SelectRequest, form: SeriesForm) -> Result<(), StorageError> {
-        if !self.is_compared && !form.is_canonical() {
-            return Err(StorageError::indivisible());
-        }
+    pub fn add(&self, request: &SelectRequest, form: SeriesForm) {
         let selected = SelectedForm::new(&request.matchers, request.range, form);
         self.forms.lock().expect("no code panics under this lock").push(selected);
-        Ok(())
     }
 
     /// Removes and returns what was recorded.

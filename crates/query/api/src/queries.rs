@@ -16,6 +16,7 @@
 
 mod blocked;
 mod context;
+pub(crate) mod costs;
 mod fair_semaphore;
 mod gate;
 mod noting;
@@ -46,7 +47,7 @@ use self::scoped::ScopedView;
 use self::sharing::{SharedCall, SharedQueries};
 pub use self::tracking::ActiveQuery;
 use self::tracking::{RunningQueries, TrackedQuery};
-use crate::costs::Ended;
+use crate::queries::costs::Ended;
 use crate::sources::{
     Completeness, QueryLimits, QueryObserver, QueryReport, QueryRequest, ReadScope, Steps, ViewSource,
 };

@@ -6,8 +6,8 @@ use model::Matcher;
 use promql::{Expr, ParseError};
 
 use crate::ApiError;
-use crate::params::{Params, parsing, selector};
 use crate::queries::Queries;
+use crate::request::params::{Params, parsing, selector};
 use crate::sources::{Admin, ClusterSource, ProcessStatus, RulesSource, TargetsSource, UsageSource};
 
 /// The dependencies of the query routes.

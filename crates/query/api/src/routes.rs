@@ -1,5 +1,7 @@
 //! The routes of the query API, each with its access rule, description and handler.
 
+pub(crate) mod openapi;
+
 use std::sync::Arc;
 
 use axum::middleware::from_fn_with_state;
@@ -8,15 +10,17 @@ use route_table::Parameter::{self, Count, Text, Texts, Time};
 use route_table::Reply::{self, List, ListOfTexts, Object};
 use route_table::{Endpoint, Route, RouteTable};
 
-use crate::connections::{QueryConnections, limit_connections};
-use crate::endpoint::{admin_route, post_route, route};
-use crate::external::cross_origin;
+use crate::admin::{self, blocked_queries, deletes, mimir};
+use crate::analysis::{changes, explain, hints, joins, syntax};
 use crate::query_api::QueryApi;
-use crate::search::SearchSubject;
-use crate::{
-    active, admin, blocked_queries, changes, cluster, deletes, exemplars, explain, features, federate,
-    ha_pairs, hints, joins, labels, mimir, notifications, own_metrics, query, read, rules, search, status,
-    stores, syntax, targets, tenant, tsdb, usage_report,
+use crate::reads::search::SearchSubject;
+use crate::reads::{exemplars, federate, labels, query, read, search};
+use crate::request::connections::{QueryConnections, limit_connections};
+use crate::request::endpoint::{admin_route, post_route, route};
+use crate::request::external::cross_origin;
+use crate::status::{
+    active, cluster, features, ha_pairs, notifications, own_metrics, process, rules, stores, targets, tenant,
+    tsdb, usage_report,
 };
 
 const INSTANT_OPTIONS: &[Parameter] = &[
@@ -169,7 +173,7 @@ fn targets_and_rules(api: &Arc<QueryApi>) -> Vec<Route> {
         )),
         Endpoint::new(Inspect, "/api/v1/scrape_pools/config", "Show the configuration of a job")
             .requires(&[Text("scrapePool")])
-            .serve(route(api, status::job_config, Object)),
+            .serve(route(api, process::job_config, Object)),
         Endpoint::new(Read, "/api/v1/targets", "List targets")
             .accepts(&[Text("state"), Text("scrapePool"), Count("dropped_limit"), Text("discovered_labels")])
             .serve(route(api, targets::targets, Object)),
@@ -221,22 +225,22 @@ fn statuses(api: &Arc<QueryApi>) -> Vec<Route> {
         )),
         Endpoint::new(Read, "/api/v1/status/buildinfo", "Show build information").serve(route(
             api,
-            status::build_info,
+            process::build_info,
             Object,
         )),
         Endpoint::new(Inspect, "/api/v1/status/runtimeinfo", "Show runtime information").serve(route(
             api,
-            status::runtime_info,
+            process::runtime_info,
             Object,
         )),
         Endpoint::new(Inspect, "/api/v1/status/flags", "List the flags of the process").serve(route(
             api,
-            status::flags,
+            process::flags,
             Object,
         )),
         Endpoint::new(Inspect, "/api/v1/status/config", "Show the configuration").serve(route(
             api,
-            status::config,
+            process::config,
             Object,
         )),
         Endpoint::new(ReadAll, "/api/v1/status/tsdb", "Show cardinality statistics")
@@ -252,7 +256,7 @@ fn statuses(api: &Arc<QueryApi>) -> Vec<Route> {
             .serve(route(api, own_metrics::self_metrics, List)),
         Endpoint::new(Read, "/api/v1/status/walreplay", "Show WAL replay progress").serve(route(
             api,
-            status::wal_replay,
+            process::wal_replay,
             Object,
         )),
     ]
@@ -323,7 +327,7 @@ fn administration(api: &Arc<QueryApi>) -> Vec<Route> {
         Endpoint::new(Admin, "/api/v1/admin/tsdb/delete_series", "Delete series in a time range")
             .requires(&[Texts("match[]")])
             .accepts(&[Time("start"), Time("end")])
-            .serve(admin_route(api, admin::delete_series)),
+            .serve(admin_route(api, admin::tsdb::delete_series)),
         Endpoint::new(Admin, "/api/v1/admin/tsdb/deletes", "List pending deletes").serve(route(
             api,
             deletes::list,
@@ -339,8 +343,8 @@ fn administration(api: &Arc<QueryApi>) -> Vec<Route> {
             Object,
         )),
         Endpoint::new(Admin, "/api/v1/admin/tsdb/clean_tombstones", "Make all deletes permanent")
-            .serve(admin_route(api, admin::clean_tombstones)),
+            .serve(admin_route(api, admin::tsdb::clean_tombstones)),
         Endpoint::new(Admin, "/api/v1/admin/tsdb/snapshot", "Not supported: use norn backup")
-            .serve(admin_route(api, admin::snapshot)),
+            .serve(admin_route(api, admin::tsdb::snapshot)),
     ]
 }

@@ -11,7 +11,7 @@ use crate::function::{FunctionKind as K, FunctionSpec};
 const UNEVEN: &str =
     "this total of deltas has unevenly spaced samples, so its rate can be far off; use an anchored range";
 /// An anchored range must see the total before a delta. A head stores that at most one and a half intervals before the delta's end,
-/// and never more than 15 minutes (`crates/data/head/src/deltas.rs`).
+/// and never more than 15 minutes (`crates/data/head/src/apply/deltas.rs`).
 const LONG_INTERVALS: &str = "if a delta covers more than 3 minutes, also set lookback_delta=15m";
 const LATE: &str =
     "some deltas of this total arrived late and are counted at a later time, which shows as a spike";

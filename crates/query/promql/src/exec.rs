@@ -15,7 +15,6 @@ mod blocks;
 mod budget;
 mod call;
 mod evaluator;
-mod filter;
 mod fold;
 mod function;
 mod histogram;
@@ -49,7 +48,7 @@ pub use self::measure::NodeStats;
 pub(crate) use self::measure::QueryMeasurements;
 use self::measure::StepSamples;
 pub(crate) use self::partial::{
-    FrameError, NodePieces, PartialResult, RemoteResult, RowForms, TablePiece, decode, decode_whole, encode,
+    FrameError, NodePieces, PartialResult, RemoteResult, TablePiece, decode, decode_whole, encode,
     encode_whole, execute_part, is_order_sensitive,
 };
 pub(crate) use self::range::summary::find_summary_kind;

@@ -29,7 +29,6 @@ pub(crate) use self::selects::{MatcherTexts, matcher_texts};
 use crate::ast::{AtModifier, DurationSpec, Expr, ExprNode, NodeId, NodeKind, RangeMode, SubqueryExpr};
 use crate::engine::{EngineConfig, SourceResolution};
 use crate::error::QueryError;
-pub(crate) use intervals::AUTO_STEP_MS_MIN;
 
 /// Maximum number of steps of a subquery.
 const SUBQUERY_STEPS_MAX: i64 = 10_000_000;

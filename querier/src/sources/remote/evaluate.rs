@@ -19,6 +19,7 @@ use super::{RemoteClient, RemoteQuerier};
 use crate::data_nodes::CallError;
 use crate::data_nodes::hedge::HedgePolicy;
 use crate::data_nodes::select::in_time;
+use crate::sources::connections::SilenceLimit;
 use crate::sources::is_missing;
 
 /// How many bytes of results and states one entry may send for one query. Only memory limits those for a rule, whose
@@ -42,7 +43,7 @@ impl FragmentEvaluator for RemoteQuerier {
             let wire = wire.clone();
             async move { self.frames(client.evaluate(wire).await.map_err(own_error)?, memory).await }
         };
-        let hedge = (HedgePolicy::WhenSilent, self.stream_silence());
+        let hedge = (HedgePolicy::WhenSilent, SilenceLimit::HEARTBEATS);
         let response = self.usage.timed(self.ask(RemoteSource::Cluster(self.name()), hedge, call)).await;
         self.has_declined.fetch_or(matches!(response, Ok(None)), Ordering::Relaxed);
         if let Err(error) = response.as_ref()

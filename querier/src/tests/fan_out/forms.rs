@@ -1,7 +1,6 @@
 //! Pushdown over series that were stored with a label before it became the cluster's.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use cluster::{ControlCommand, MemberRole, WantedSettings};
 use model::TimestampMs;
@@ -83,21 +82,8 @@ async fn two_forms_of_a_series_are_counted_once() {
 }
 
 #[tokio::test]
-async fn a_peer_that_reports_no_forms_has_canonical_series() {
-    let cluster = in_eu().await;
-    for (stored, expected) in [(UP_A_EU, false), (UP_B, true)] {
-        for earlier in serve(&cluster, [&[(stored, EARLY)], &[(UP_A, LATE)]]).await {
-            earlier.ignores_forms.store(true, Ordering::Relaxed);
-            assert_eq!(is_pushed(&cluster, QUERIES[0]).await, expected);
-            earlier.ignores_forms.store(false, Ordering::Relaxed);
-        }
-    }
-}
-
-#[tokio::test]
 async fn only_steps_across_the_border_of_a_label_are_evaluated_by_the_querier() {
     let cluster = TestCluster::found(QuerierConfig::default(), &[]).await;
-    cluster.control.raise_level();
     let external_labels = [("cluster".to_owned(), "eu".to_owned())].into();
     let wanted = WantedSettings { external_labels, ..WantedSettings::default() };
     for member in cluster.control.state().live(MemberRole::Ingester) {

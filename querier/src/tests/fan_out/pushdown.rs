@@ -114,7 +114,7 @@ async fn shards_of_one_leader_are_asked_together() {
 #[tokio::test]
 async fn who_does_not_evaluate_is_read_instead() {
     let (cluster, ingester, gateway) = two_shards(&[], QuerierConfig::default()).await;
-    gateway.fail_once(Status::unimplemented("an old version"));
+    gateway.fail_once(Status::unimplemented("no evaluation"));
     let path = "query_range?query=sum(up)&start=80&end=120&step=4";
     let data = cluster.data(path).await;
     assert_eq!(

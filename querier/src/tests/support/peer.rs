@@ -22,8 +22,8 @@ use proto::store::store_server::Store;
 use proto::store::{
     CardinalityRequest, CardinalityResponse, ChangeMark, ChangesRequest, ChangesResponse, Consistency,
     EvaluateFrame, EvaluateRequest, ExemplarsRequest, ExemplarsResponse, LabelsRequest, LimitUseRequest,
-    LimitUseResponse, ListForm, MetadataRequest, MetadataResponse, Scope, SelectFrame, SelectRequest,
-    SeriesResponse, Served, ShardChanges, ShardScope, StringsResponse,
+    LimitUseResponse, MetadataRequest, MetadataResponse, Scope, SelectFrame, SelectRequest, SeriesResponse,
+    Served, ShardChanges, ShardScope, StringsResponse,
 };
 use selection::{ExternalLabels, FormReport, PartSeries, SelectOnlyStorage, SeriesSelector, merge_series};
 use storage::{QueryMemory, SeriesSet, StorageError};
@@ -107,8 +107,6 @@ pub(crate) struct TestPeer {
     pub(crate) received_marks: Mutex<Vec<Vec<u32>>>,
     /// How many times it was restarted, which resets its count of changes.
     pub(crate) restarts: AtomicUsize,
-    /// Whether it evaluates only canonical series and reports no forms, as release 0.3.0 does.
-    pub(crate) ignores_forms: AtomicBool,
     /// How many fragments were evaluated.
     pub(crate) evaluations: AtomicUsize,
 }
@@ -319,7 +317,7 @@ impl SeriesSelector for PartsOfRequest {
         };
         let parts: Vec<Vec<PartSeries>> = self.parts.iter().map(part).collect();
         if let Some(form) = self.external.form_of(parts.iter().flatten().map(|series| &series.labels))? {
-            self.forms.add(request, form)?;
+            self.forms.add(request, form);
         }
         let series =
             merge_series(parts, &self.external, &request.matchers, storage::WorkPool::People).await?;
@@ -350,15 +348,14 @@ impl Store for TestPeer {
         self.evaluations.fetch_add(1, Ordering::Relaxed);
         let external = Arc::new(ExternalLabels::new(&request.external_labels.into_iter().collect()));
         let series_max = request.series_limit;
-        let reports_forms = !self.ignores_forms.load(Ordering::Relaxed);
-        let forms = Arc::new(FormReport::new(request.compares_forms && reports_forms));
+        let forms = Arc::new(FormReport::default());
         let data = PartsOfRequest { parts, external, forms: Arc::clone(&forms), series_max, endless };
         let data = Arc::new(SelectOnlyStorage(data));
         let engine = Engine::new(EngineConfig::default());
         let frames = engine.evaluate_fragment(data, &request.fragment).await;
         let frames = frames.map_err(|error| proto::error::status(error.kind(), error.to_string()))?;
         let frames = frames.into_iter().flatten().map(|frame| EvaluateFrame { frame, ..Default::default() });
-        let forms = reports_forms.then(|| forms_to_wire(forms.take()));
+        let forms = Some(forms_to_wire(forms.take()));
         let last = EvaluateFrame { served, forms, ..EvaluateFrame::default() };
         let frames: Vec<_> = frames.chain([last]).map(Ok).collect();
         Ok(Response::new(Box::pin(futures::stream::iter(frames))))
@@ -423,8 +420,7 @@ impl Store for TestPeer {
         let series = self.series_of(&request).await?;
         let values = series.iter().map(|labels| labels.get(&request.name).to_owned());
         let values = values.filter(|value| !value.is_empty()).collect();
-        // As an earlier release answers.
-        Ok(Response::new(StringsResponse::new(&first(values, request.limit), ListForm::Repeated, served)))
+        Ok(Response::new(StringsResponse::new(&first(values, request.limit), request.form(), served)))
     }
 
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<SeriesResponse>, Status> {

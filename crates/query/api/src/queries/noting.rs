@@ -8,7 +8,7 @@ use promql::SelectObserver;
 use usage::{ALL_TENANTS, SEVERAL_TENANTS_PREFIX};
 
 use super::Queries;
-use crate::origin::RequestOrigin;
+use crate::request::origin::RequestOrigin;
 
 /// The read of a caller with more tenants is noted once, for all tenants.
 const NOTED_TENANTS_MAX: usize = 8;

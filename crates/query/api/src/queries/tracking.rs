@@ -10,8 +10,8 @@ use promql::QueryControl;
 use tokio::time::Instant;
 
 use super::Queries;
-use crate::costs::{CostGrouping, EndedQuery, QueryCost};
-use crate::origin::{QueryOrigin, RequestOrigin};
+use crate::queries::costs::{CostGrouping, EndedQuery, QueryCost};
+use crate::request::origin::{QueryOrigin, RequestOrigin};
 use crate::sources::{QueryReport, QueryRequest, Steps};
 
 /// How much of a query's text is kept while it runs, and after.

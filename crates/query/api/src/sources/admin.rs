@@ -58,7 +58,7 @@ pub trait Admin: Send + Sync {
     /// Makes all queriers of the cluster refuse some queries. It replaces a block with the same pattern.
     ///
     /// # Errors
-    /// Kind `LimitExceeded` when there are too many blocks; `Unavailable` when the cluster does not answer, or its level is too low.
+    /// Kind `LimitExceeded` when there are too many blocks; `Unavailable` when the cluster does not answer.
     async fn block_query(&self, block: BlockedQuery) -> Result<(), StorageError>;
 
     /// Removes a block that [`Admin::block_query`] added. `key` is its pattern, dashboard and panel.

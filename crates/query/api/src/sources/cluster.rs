@@ -10,7 +10,7 @@ use model::{BlockMeta, TimestampMs};
 use serde::{Serialize, Serializer};
 use storage::StorageError;
 
-use crate::as_json;
+use crate::encoding::as_json;
 
 /// One process of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]

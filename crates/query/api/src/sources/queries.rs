@@ -7,8 +7,8 @@ use access::Caller;
 use model::{LabelSet, TimestampMs};
 use storage::{Queryable, ShardRead};
 
-use crate::origin::{QueryOrigin, RequestOrigin};
 use crate::queries::QueryContext;
+use crate::request::origin::{QueryOrigin, RequestOrigin};
 
 /// Whether a result may omit sources that do not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -136,10 +136,10 @@ impl Default for QueryLimits {
 #[serde(rename_all = "camelCase")]
 pub struct Steps {
     /// The first step.
-    #[serde(rename = "start", serialize_with = "crate::as_json::rfc3339")]
+    #[serde(rename = "start", serialize_with = "crate::encoding::as_json::rfc3339")]
     pub start_ms: TimestampMs,
     /// The last possible one.
-    #[serde(rename = "end", serialize_with = "crate::as_json::rfc3339")]
+    #[serde(rename = "end", serialize_with = "crate::encoding::as_json::rfc3339")]
     pub end_ms: TimestampMs,
     /// Their distance, 0 for an instant query.
     pub step_ms: i64,

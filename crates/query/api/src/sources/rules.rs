@@ -9,7 +9,7 @@ use model::{LabelSet, TimestampMs};
 use serde::Serialize;
 use storage::StorageError;
 
-use crate::as_json;
+use crate::encoding::as_json;
 
 /// The kind of a rule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]

@@ -7,7 +7,7 @@ use model::TimestampMs;
 use parking_lot::RwLock;
 use serde::Serialize;
 
-use crate::external::External;
+use crate::request::external::External;
 
 /// Status information about the process.
 #[derive(Clone, Debug, Default)]

@@ -9,7 +9,7 @@ use model::{LabelSet, Matcher, MetricMetadata, TimestampMs};
 use serde::Serialize;
 use storage::StorageError;
 
-use crate::as_json;
+use crate::encoding::as_json;
 
 /// A target that is scraped.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -177,7 +177,7 @@ pub struct RelabelRule {
 #[async_trait]
 pub trait TargetsSource: Send + Sync {
     /// Returns the targets of the clusters that are named, or of all when none is. There may be more than the filter asks for, since
-    /// other clusters and earlier releases do not apply it.
+    /// other clusters do not apply it.
     ///
     /// # Errors
     /// When no member could be reached.

@@ -24,7 +24,7 @@ use super::{Engine, PlanReader, PushdownChoice, QueryOptions, SummarizedSets, is
 use crate::ast::Expr;
 use crate::delta_advice;
 use crate::error::QueryError;
-use crate::exec::{self, EvalResult, EvalWorkers, FoldedSeries, QueryBudget, RowForms, StopReason};
+use crate::exec::{self, EvalResult, EvalWorkers, FoldedSeries, QueryBudget, StopReason};
 use crate::plan::{QueryPlan, StepGrid};
 use crate::pushdown::fragment::{FragmentSettings, PushdownFragment, hash_of};
 use crate::pushdown::{self, ClusterKeys};
@@ -232,7 +232,6 @@ impl QueryRun<'_> {
             samples_max: config.samples_max,
             memory_bytes_max: config.memory_bytes_max,
             timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
-            row_forms: RowForms::All,
         }
     }
 

@@ -5,7 +5,6 @@
 use storage::{MemoryReservation, SeriesSet};
 
 use super::aggregate::{AggregateOutput, Aggregation, SeriesOperand};
-use super::filter::filtered;
 use super::measure::{NodeClock, NodeStats, StepSamples};
 use super::meter::{Meter, MeterReading};
 use super::operands::{HeldResult, NodeResult, Operands};
@@ -93,10 +92,7 @@ impl<'a> Evaluator<'a> {
         let clock = NodeClock::start(self.budget);
         let (meter, mut operands) = self.begin(id)?;
         let data = match pushed_down {
-            Some(pushed_down) => {
-                let merged = self.merged(pushed_down, &mut operands, &meter)?;
-                Some(filtered(merged, &self.plan.filters.matchers_of(self.expr, id)))
-            }
+            Some(pushed_down) => Some(self.merged(pushed_down, &mut operands, &meter)?),
             None => match self.repeats.take(id, &mut self.annotations, &meter)? {
                 Some(kept) => Some(kept),
                 None => match self.take_subquery(id, &meter) {

@@ -18,7 +18,7 @@ mod whole;
 
 use storage::MemoryReservation;
 
-pub(crate) use self::frame::{FrameError, RowForms, decode, encode};
+pub(crate) use self::frame::{FrameError, decode, encode};
 pub(super) use self::sums::SumRow;
 pub(crate) use self::sums::is_order_sensitive;
 pub(crate) use self::whole::{RemoteResult, decode_whole, encode_whole};

@@ -15,8 +15,6 @@ use crate::function::FunctionKind;
 
 /// How many intervals a step and a window have at least.
 const INTERVALS_MIN: i64 = 5;
-/// With shorter steps, [`SourceResolution::Auto`] reads what [`SourceResolution::Finest`] reads.
-pub(crate) const AUTO_STEP_MS_MIN: i64 = INTERVALS_MIN * DownsampledSpan::FINE_MS;
 /// An error of one part in this many of a window or step is not seen.
 const UNSEEN_PARTS: i64 = 100;
 

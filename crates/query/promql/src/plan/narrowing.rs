@@ -2,8 +2,7 @@
 //!
 //! 1. [`search`] gives nodes a *filter*: matchers from elsewhere in the query, which the node's rows must satisfy to matter.
 //! 2. A selector adds its filter to its select. The syntax tree stays as it is, and so do the positions of annotations.
-//! 3. Fragments carry the filters, so that no receiver has to reach the same conclusions. Releases before 0.4.0 ignore them and
-//!    send more rows, which the evaluator drops after merging.
+//! 3. Fragments carry the filters, so that no receiver has to reach the same conclusions.
 //!
 //! Invariant: a node with a filter yields exactly those rows of its full result that satisfy the filter. A group that was computed
 //! from only some of its series could cause an error that the query as written does not have.

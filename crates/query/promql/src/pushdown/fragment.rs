@@ -4,8 +4,8 @@
 //! same tree, so a node is named by its position, annotations keep their positions, and there is no second language to
 //! keep in step. A hash over the tree shows when the two parsers disagree after all; such a fragment is not evaluated.
 //!
-//! Bytes: version, then base-128 numbers and texts in the order of [`PushdownFragment::encode`]. Fragments that
-//! only clusters receive have their own version, so that shards of the previous release still answer the others.
+//! Bytes: version, then base-128 numbers and texts in the order of [`PushdownFragment::encode`]. The last release
+//! also sends three shorter versions, which leave out parts that are empty.
 
 use std::collections::BTreeSet;
 
@@ -17,25 +17,20 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::ast::{Expr, NodeId};
 use crate::engine::{EngineConfig, STEPS_MAX, SourceResolution};
-use crate::exec::RowForms;
 use crate::parser::{FeatureGate, ParserOptions};
-use crate::plan::{AUTO_STEP_MS_MIN, JoinFilters, NodeTask, ResultForm, StepGrid};
+use crate::plan::{JoinFilters, NodeTask, ResultForm, StepGrid};
 
-/// Changes whenever the meaning of a fragment, of its states or of any function changes: two processes of different
-/// versions do not share the work on one query.
-const VERSION: u64 = 4;
-/// The version of fragments with whole queries, or with tasks whose rows are kept apart.
-const CLUSTERS_VERSION: u64 = 5;
-/// The version of fragments with a tenant's scope: that of clusters, and then the scope. It is no flag, since earlier releases
-/// ignore unknown flags and would answer with all series.
+/// Changes whenever the meaning of a fragment, of its states or of any function changes: a process declines a version that it
+/// does not know.
+const VERSION: u64 = 7;
+/// The version in which 0.9.0 sends a fragment that has neither forms of tasks, nor a cluster, nor a scope.
+const SHARDS_VERSION: u64 = 4;
+/// The version in which 0.9.0 sends a tenant's scope, without the byte that says whether one follows.
 const SCOPED_VERSION: u64 = 6;
-/// The version of fragments with long steps that want the finest data: that of clusters, and then whether a scope follows. Earlier
-/// releases decline it, where they would choose downsampled data by themselves.
-const FINEST_VERSION: u64 = 7;
-/// The flags of [`RowForms`], after those of the settings. A release that does not know one ignores it, and does not use that form.
-const DIFFERENCE_ROWS: u64 = 1 << 5;
-const RANGED_ROWS: u64 = 1 << 7;
-/// The flag that says that [`JoinFilters`] end the fragment. Earlier releases ignore both, and answer with more rows.
+/// The flags, after those of the settings, by which a caller says that it reads rows of differences and rows with a range. Every
+/// response may have both.
+const ROW_FORMS: u64 = 1 << 5 | 1 << 7;
+/// The flag that says that [`JoinFilters`] end the fragment.
 const HAS_FILTERS: u64 = 1 << 6;
 /// More nodes than any query has that a person or a program writes; bounds what a peer can ask for.
 const TASKS_MAX: usize = 10_000;
@@ -72,8 +67,6 @@ pub(crate) struct PushdownFragment {
     pub(crate) memory_bytes_max: u64,
     /// How long the caller waits.
     pub(crate) timeout_ms: u64,
-    /// What the caller can read in the response.
-    pub(crate) row_forms: RowForms,
 }
 
 /// The engine settings that a result depends on.
@@ -171,7 +164,7 @@ impl FragmentSettings {
 /// Why bytes are not a fragment that can be evaluated here.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FragmentError {
-    #[error("the fragment has version {found}, this process evaluates {VERSION} to {FINEST_VERSION}")]
+    #[error("the fragment has version {found}, this process evaluates {SHARDS_VERSION} to {VERSION}")]
     Version { found: u64 },
     #[error("the fragment is damaged: {0}")]
     Read(#[from] ReadError),
@@ -187,34 +180,17 @@ fn is_query_grid(StepGrid { start_ms, step_ms, steps }: StepGrid) -> bool {
 
 impl PushdownFragment {
     pub(crate) fn encode(&self) -> Bytes {
-        let is_for_clusters = self.tasks.is_empty()
-            || !self.cluster.is_empty()
-            || self.tasks.iter().any(|task| task.form != ResultForm::Merged);
         let mut out = Vec::with_capacity(self.query.len() + 64);
-        let needs_finest =
-            self.settings.resolution == SourceResolution::Finest && self.grid.step_ms >= AUTO_STEP_MS_MIN;
-        let version = match self.scope {
-            _ if needs_finest => FINEST_VERSION,
-            TenantScope::Values(_) => SCOPED_VERSION,
-            TenantScope::All if is_for_clusters => CLUSTERS_VERSION,
-            TenantScope::All => VERSION,
-        };
-        push_unsigned(&mut out, version);
+        push_unsigned(&mut out, VERSION);
         push_bytes(&mut out, self.query.as_bytes());
         push_unsigned(&mut out, self.tree_hash);
         push_signed(&mut out, self.settings.lookback_ms);
         push_signed(&mut out, self.settings.subquery_step_ms);
-        let row_forms = match self.row_forms {
-            RowForms::Raw => 0,
-            RowForms::Differences => DIFFERENCE_ROWS,
-            RowForms::All => DIFFERENCE_ROWS | RANGED_ROWS,
-        };
         let has_filters = if self.filters.is_empty() { 0 } else { HAS_FILTERS };
-        push_unsigned(&mut out, self.settings.flags() | row_forms | has_filters);
+        push_unsigned(&mut out, self.settings.flags() | ROW_FORMS | has_filters);
         let resolution_ms = match self.settings.resolution {
             SourceResolution::AtMost(resolution_ms) => resolution_ms,
             SourceResolution::Auto => -1,
-            // Earlier releases read any negative number as `Auto`.
             SourceResolution::Finest => -2,
         };
         push_signed(&mut out, resolution_ms);
@@ -231,12 +207,8 @@ impl PushdownFragment {
             push_unsigned(&mut out, task.first as u64);
             push_unsigned(&mut out, task.steps as u64);
         }
-        if version >= CLUSTERS_VERSION {
-            self.push_cluster(&mut out);
-        }
-        if version == FINEST_VERSION {
-            out.push(u8::from(self.scope.limited().is_some()));
-        }
+        self.push_cluster(&mut out);
+        out.push(u8::from(self.scope.limited().is_some()));
         if let Some(scope) = self.scope.limited() {
             push_values(&mut out, scope.label(), scope.values());
         }
@@ -255,7 +227,7 @@ impl PushdownFragment {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FragmentError> {
         let mut cursor = ByteCursor::new(bytes);
         let version = cursor.unsigned()?;
-        if !(VERSION..=FINEST_VERSION).contains(&version) {
+        if !(SHARDS_VERSION..=VERSION).contains(&version) {
             return Err(FragmentError::Version { found: version });
         }
         let query = cursor.text()?.to_owned();
@@ -263,6 +235,9 @@ impl PushdownFragment {
         let lookback_ms = cursor.signed()?;
         let subquery_step_ms = cursor.signed()?;
         let flags = cursor.unsigned()?;
+        if flags & ROW_FORMS != ROW_FORMS {
+            return Err(cursor.malformed("a caller that cannot read the rows of the response").into());
+        }
         let resolution = match cursor.signed()? {
             ..=-2 => SourceResolution::Finest,
             -1 => SourceResolution::Auto,
@@ -291,10 +266,12 @@ impl PushdownFragment {
             let steps = cursor.unsigned()? as usize;
             tasks.push(NodeTask { node, first, steps, form: ResultForm::Merged });
         }
-        let is_for_clusters = version >= CLUSTERS_VERSION;
-        let cluster =
-            if is_for_clusters { read_cluster(&mut cursor, &mut tasks)? } else { ClusterLabels::new() };
-        let has_scope = version == SCOPED_VERSION || version == FINEST_VERSION && cursor.byte()? != 0;
+        let cluster = if version > SHARDS_VERSION {
+            read_cluster(&mut cursor, &mut tasks)?
+        } else {
+            ClusterLabels::new()
+        };
+        let has_scope = version == SCOPED_VERSION || version == VERSION && cursor.byte()? != 0;
         let scope = if has_scope { read_scope(&mut cursor)? } else { TenantScope::All };
         let filters =
             if flags & HAS_FILTERS == 0 { JoinFilters::default() } else { JoinFilters::decode(&mut cursor)? };
@@ -311,11 +288,6 @@ impl PushdownFragment {
             samples_max,
             memory_bytes_max,
             timeout_ms,
-            row_forms: match (flags & DIFFERENCE_ROWS, flags & RANGED_ROWS) {
-                (0, _) => RowForms::Raw,
-                (_, 0) => RowForms::Differences,
-                _ => RowForms::All,
-            },
         })
     }
 }

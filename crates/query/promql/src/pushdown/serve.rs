@@ -72,9 +72,8 @@ impl Engine {
                 part.stats.samples_read = part.stats.samples_read.saturating_add(budget.samples_read());
                 self.report_cost(part.stats.samples_read);
                 part.warnings.extend(data.warnings());
-                let forms = planned.fragment.row_forms;
                 on_workers(budget.work_pool(), EvalWorkers::for_bytes(part.size_bytes()), move || {
-                    Ok(encode(&part, forms))
+                    Ok(encode(&part))
                 })
                 .await
             };

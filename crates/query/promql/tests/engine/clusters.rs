@@ -57,8 +57,7 @@ impl FragmentEvaluator for TestQuerier {
         _: &QueryMemory,
     ) -> Result<Option<FragmentResult>, StorageError> {
         let frames = match self.manner {
-            PeerBehaviour::Responds | PeerBehaviour::IgnoresFilters => {
-                let fragment = self.manner.understood(fragment);
+            PeerBehaviour::Responds => {
                 let frames = self.engine.evaluate_fragment(Arc::clone(&self.data), &fragment).await;
                 frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))?
             }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use model::varint::ByteCursor;
 use model::{ErrorKind, LabelSet, TenantScope, TimeRange, TimestampMs};
 use promql::Engine;
 use storage::{
@@ -78,27 +77,6 @@ pub(crate) enum PeerBehaviour {
     IsAway,
     /// Sends something else.
     Babbles,
-    /// Responds as releases before 0.4.0 do, which do not narrow joins.
-    IgnoresFilters,
-}
-
-impl PeerBehaviour {
-    /// Returns a fragment as the evaluator reads it.
-    pub(crate) fn understood(self, fragment: Bytes) -> Bytes {
-        const HAS_FILTERS: u8 = 1 << 6;
-        if self != Self::IgnoresFilters {
-            return fragment;
-        }
-        let mut cursor = ByteCursor::new(&fragment);
-        cursor.unsigned().expect("the version");
-        cursor.text().expect("the query");
-        for field in ["the hash", "the lookback", "the step of subqueries"] {
-            cursor.unsigned().expect(field);
-        }
-        let mut bytes = fragment.to_vec();
-        bytes[cursor.offset()] &= !HAS_FILTERS;
-        bytes.into()
-    }
 }
 
 struct TestPeer {
@@ -122,8 +100,7 @@ impl FragmentEvaluator for TestPeer {
         let held = self.data.held;
         assert!(held.start <= needed.start && needed.end <= held.end, "{needed:?} is not all in {held:?}");
         let frames = match self.manner {
-            PeerBehaviour::Responds | PeerBehaviour::IgnoresFilters => {
-                let fragment = self.manner.understood(fragment);
+            PeerBehaviour::Responds => {
                 let data = Arc::clone(&self.data) as Arc<dyn Queryable>;
                 let frames = self.engine.evaluate_fragment(data, &fragment).await;
                 frames.map_err(|error| StorageError::new(error.kind(), error.to_string()))?

@@ -144,21 +144,6 @@ async fn only_duplicates_with_a_partner_are_an_error() {
 }
 
 #[tokio::test]
-async fn rows_that_an_earlier_release_should_have_left_out_are_dropped() {
-    // The querier selects `moved` itself, without the series that hides one of two duplicates in another namespace.
-    let query = "rate(bytes_total{namespace='a'}[1m]) * on (namespace, pod) group_left (node) \
-        (max by (namespace, pod, node) (pod_info) unless moved)";
-    let engine = Engine::new(config(false));
-    let data = shards(&engine, &[PeerBehaviour::IgnoresFilters]);
-    let written =
-        evaluate_with(&engine, data.clone(), query, MINUTE, &options(true, true)).await.expect(query);
-    let narrowed = evaluate_with(&engine, data, query, MINUTE, &options(true, false)).await.expect(query);
-    assert_eq!(value_difference(query, &written.value, &narrowed.value), None);
-    let [run] = narrowed.pushdown.runs.as_slice() else { panic!("{:?}", narrowed.pushdown) };
-    assert_eq!((run.owner.as_str(), run.series), ("peer 0", 5));
-}
-
-#[tokio::test]
 async fn a_series_that_lacks_an_implied_label_keeps_its_partner() {
     let query = "bytes_total{namespace='a'} * on (namespace, pod) quota";
     let implied_labels = LabelSet::from_pairs([("namespace", "a")]);
@@ -285,8 +270,8 @@ fn load(samples: Vec<Vec<SequenceValue>>) -> Arc<dyn Queryable> {
 }
 
 fn manner() -> impl Strategy<Value = PeerBehaviour> {
-    use PeerBehaviour::{Declines, IgnoresFilters, Responds};
-    prop::sample::select(vec![Responds, Responds, Responds, IgnoresFilters, IgnoresFilters, Declines])
+    use PeerBehaviour::{Declines, Responds};
+    prop::sample::select(vec![Responds, Responds, Responds, Responds, Responds, Declines])
 }
 
 fn is_about_duplicates(error: &QueryError) -> bool {

@@ -41,17 +41,6 @@ const RANGED: u8 = 1 << 4;
 /// The flag of a row whose name is to be dropped.
 pub(super) const DROP_NAME: u8 = 1;
 
-/// The forms of rows that a caller reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RowForms {
-    /// Only floats of eight bytes.
-    Raw,
-    /// Also whole numbers as differences.
-    Differences,
-    /// Also rows that leave out the cells before their first float and after their last.
-    All,
-}
-
 /// Why frames are not a valid response to a fragment.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
@@ -64,13 +53,13 @@ pub(crate) enum FrameError {
 }
 
 /// Returns the frames of an evaluation.
-pub(crate) fn encode(part: &PartialResult, forms: RowForms) -> Vec<Bytes> {
+pub(crate) fn encode(part: &PartialResult) -> Vec<Bytes> {
     let mut frames = Vec::new();
     for (task, PartialTable { rows: table, sums, .. }) in part.tables.iter().enumerate() {
         let mut first = 0;
         while first < table.series.len() {
-            let (rows, bytes) = rows_of_frame(table, first, forms);
-            frames.push(rows_frame(task, table, first..first + rows, bytes, forms));
+            let (rows, bytes) = rows_of_frame(table, first);
+            frames.push(rows_frame(task, table, first..first + rows, bytes));
             first += rows;
         }
         sums::encode(task, sums, &mut frames);
@@ -80,24 +69,17 @@ pub(crate) fn encode(part: &PartialResult, forms: RowForms) -> Vec<Bytes> {
 }
 
 /// Returns how many rows the next frame gets, and about how many bytes they take.
-fn rows_of_frame(table: &VectorRows, first: usize, forms: RowForms) -> (usize, usize) {
+fn rows_of_frame(table: &VectorRows, first: usize) -> (usize, usize) {
     let mut bytes = 0;
     let left = &table.series[first..];
     let full = left.iter().enumerate().position(|(index, series)| {
-        let bitmap_bytes = if forms == RowForms::All { 0 } else { table.steps / 8 };
-        bytes += series.labels.as_bytes().len() + table.rows[first + index].size_bytes() + bitmap_bytes;
+        bytes += series.labels.as_bytes().len() + table.rows[first + index].size_bytes();
         bytes >= FRAME_BYTES
     });
     (full.map_or(left.len(), |last| last + 1), bytes)
 }
 
-fn rows_frame(
-    task: usize,
-    table: &VectorRows,
-    rows: std::ops::Range<usize>,
-    bytes: usize,
-    forms: RowForms,
-) -> Bytes {
+fn rows_frame(task: usize, table: &VectorRows, rows: std::ops::Range<usize>, bytes: usize) -> Bytes {
     let mut out = Vec::with_capacity(bytes);
     out.push(ROWS);
     let mut sparse = Vec::new();
@@ -109,7 +91,7 @@ fn rows_frame(
         push_bytes(&mut out, series.labels.as_bytes());
     }
     for row in &table.rows[rows] {
-        push_row(&mut out, row, table.steps, forms, &mut sparse);
+        push_row(&mut out, row, table.steps, &mut sparse);
     }
     // Whole numbers may have taken an eighth of their room, and a query's memory counts only the bytes in use.
     out.shrink_to(2 * out.len());
@@ -117,17 +99,17 @@ fn rows_frame(
 }
 
 /// Appends a row of a table with this many cells. `sparse` is a buffer.
-fn push_row(out: &mut Vec<u8>, row: &VectorRow, cells: usize, forms: RowForms, sparse: &mut Vec<f64>) {
+fn push_row(out: &mut Vec<u8>, row: &VectorRow, cells: usize, sparse: &mut Vec<f64>) {
     let stored = row.floats.as_slice();
-    let is_ranged = forms == RowForms::All && stored.len() < cells;
+    let is_ranged = stored.len() < cells;
     let sent = if is_ranged { row.floats.steps() } else { 0..cells };
-    let is_sparse = stored.len() < sent.len() || stored.iter().any(|value| is_absent(*value));
+    let is_sparse = stored.iter().any(|value| is_absent(*value));
     if is_sparse {
         sparse.clear();
         sparse.extend(stored.iter().filter(|value| !is_absent(**value)));
     }
     let present = if is_sparse { sparse } else { stored };
-    let floats = if forms == RowForms::Raw { FloatForm::Raw } else { FloatForm::smallest(present) };
+    let floats = FloatForm::smallest(present);
     let flag = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
     let flags = flag(SPARSE, is_sparse) | flag(HISTOGRAMS, row.cells.is_some()) | flag(RANGED, is_ranged);
     out.push((floats as u8) << FLOATS_SHIFT | flags);
@@ -380,17 +362,10 @@ mod tests {
         let tasks = [NodeTask { node: expr.root(), first: 3, steps: 5, form: ResultForm::Merged }];
         let sent = part(&expr);
         let memory = QueryMemory::unlimited();
-        let frames = encode(&sent, RowForms::All);
-        let raw = encode(&sent, RowForms::Raw);
-        assert!(frames[0].len() < raw[0].len());
-        let parts = decode(
-            &[frames.clone(), raw, encode(&sent, RowForms::Differences)].concat(),
-            &expr,
-            &tasks,
-            &memory,
-        )
-        .expect("reads");
-        assert_eq!(parts.len(), 3);
+        let frames = encode(&sent);
+        let parts =
+            decode(&[frames.clone(), frames.clone()].concat(), &expr, &tasks, &memory).expect("reads");
+        assert_eq!(parts.len(), 2);
         for got in parts {
             for (got, sent) in got.tables[0].rows.rows.iter().zip(&sent.tables[0].rows.rows) {
                 assert!(got.floats.iter().eq(sent.floats.iter()) && got.histograms().eq(sent.histograms()));

@@ -28,7 +28,6 @@ fn fragment() -> PushdownFragment {
         samples_max: 50_000_000,
         memory_bytes_max: 1 << 30,
         timeout_ms: 120_000,
-        row_forms: RowForms::Raw,
     }
 }
 
@@ -58,25 +57,16 @@ fn reads_what_it_writes_and_nothing_damaged() {
     let mut for_clusters = fragment();
     for_clusters.tasks[1].form = ResultForm::ClusterLocal;
     for_clusters.cluster = [("cluster".to_owned(), ["eu", ""].map(str::to_owned).into())].into();
-    let whole = PushdownFragment { tasks: Vec::new(), row_forms: RowForms::All, ..fragment() };
+    let whole = PushdownFragment { tasks: Vec::new(), ..fragment() };
     let scope = TenantScope::from_values("team", ["", "a"].map(str::to_owned).into()).expect("values");
     let scoped = PushdownFragment { scope, ..fragment() };
-    assert_eq!(scoped.encode()[0], 6, "release 0.2.0 declines this version");
     let filters = JoinFilters::decode(&mut ByteCursor::new(&[1, 0, 1, 1, 4, 1])).expect("filters");
     let narrowed = PushdownFragment { filters, ..fragment() };
-    assert_eq!(narrowed.encode()[0], 4, "earlier releases still evaluate it");
-    let reading = |resolution, step_ms, mut sent: PushdownFragment| {
+    let resolutions = [SourceResolution::Auto, SourceResolution::Finest].map(|resolution| {
+        let mut sent = fragment();
         sent.settings.resolution = resolution;
-        sent.grid.step_ms = step_ms;
         sent
-    };
-    let resolutions = [
-        reading(SourceResolution::Auto, AUTO_STEP_MS_MIN, fragment()),
-        reading(SourceResolution::Finest, AUTO_STEP_MS_MIN - 1, fragment()),
-        reading(SourceResolution::Finest, AUTO_STEP_MS_MIN, fragment()),
-        reading(SourceResolution::Finest, AUTO_STEP_MS_MIN, scoped.clone()),
-    ];
-    assert_eq!(resolutions.each_ref().map(|sent| sent.encode()[0]), [4, 4, 7, 7], "release 0.3.0 declines 7");
+    });
     for sent in [fragment(), for_clusters, whole, scoped, narrowed].into_iter().chain(resolutions) {
         let bytes = sent.encode();
         assert_eq!(PushdownFragment::decode(&bytes).expect("reads"), sent);
@@ -89,36 +79,46 @@ fn reads_what_it_writes_and_nothing_damaged() {
     hostile.settings.subquery_step_ms = 0;
     assert!(matches!(PushdownFragment::decode(&hostile.encode()), Err(FragmentError::Read(_))));
     let mut later = bytes.to_vec();
-    later[0] = FINEST_VERSION as u8 + 1;
+    later[0] = VERSION as u8 + 1;
     let refused = PushdownFragment::decode(&later);
-    assert!(matches!(refused, Err(FragmentError::Version { found }) if found == FINEST_VERSION + 1));
+    assert!(matches!(refused, Err(FragmentError::Version { found }) if found == VERSION + 1));
 }
 
 /// Clusters of two releases read one another's fragments: add cases, but never change these bytes.
 #[test]
-fn bytes_are_those_of_earlier_releases() {
-    let small = |tasks: Vec<NodeTask>, cluster: ClusterLabels| {
-        let grid = StepGrid { start_ms: TimestampMs(1), step_ms: 2, steps: 3 };
-        let fragment = PushdownFragment {
-            query: "a".to_owned(),
-            grid,
-            end_ms: TimestampMs(4),
-            tasks,
-            cluster,
-            ..fragment()
-        };
-        let bytes =
-            PushdownFragment { tree_hash: 5, samples_max: 6, memory_bytes_max: 7, timeout_ms: 8, ..fragment };
-        bytes.encode().iter().map(|byte| format!("{byte:02x}")).collect::<String>()
+fn bytes_are_those_of_the_last_release() {
+    let small = |form, cluster, scope| PushdownFragment {
+        query: "a".to_owned(),
+        grid: StepGrid { start_ms: TimestampMs(1), step_ms: 2, steps: 3 },
+        end_ms: TimestampMs(4),
+        tasks: vec![NodeTask { node: NodeId(0), first: 0, steps: 3, form }],
+        cluster,
+        scope,
+        tree_hash: 5,
+        samples_max: 6,
+        memory_bytes_max: 7,
+        timeout_ms: 8,
+        ..fragment()
     };
-    let task = |form| NodeTask { node: NodeId(0), first: 0, steps: 3, form };
-    let middle = "016105c0cf24c0a90705c0cf2402040308060708";
-    assert_eq!(small(vec![task(ResultForm::Merged)], ClusterLabels::new()), format!("04{middle}01000003"));
+    let bytes = |version: &str, flags: &str, end: &str| -> Vec<u8> {
+        let hex = format!("{version}016105c0cf24c0a907{flags}c0cf240204030806070801000003{end}");
+        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex")).collect()
+    };
     let eu = [("c".to_owned(), ["eu".to_owned()].into())].into();
-    assert_eq!(
-        small(vec![task(ResultForm::ClusterLocal)], eu),
-        format!("05{middle}010000030201016301026575")
-    );
+    let team = TenantScope::from_values("t", ["a".to_owned()].into()).expect("values");
+    for (sent, end, (short_version, short_end)) in [
+        (small(ResultForm::Merged, ClusterLabels::new(), TenantScope::All), "000000", ("04", "")),
+        (
+            small(ResultForm::ClusterLocal, eu, TenantScope::All),
+            "020101630102657500",
+            ("05", "0201016301026575"),
+        ),
+        (small(ResultForm::Merged, ClusterLabels::new(), team), "0000010174010161", ("06", "00000174010161")),
+    ] {
+        assert_eq!(sent.encode(), bytes("07", "a501", end));
+        assert_eq!(PushdownFragment::decode(&bytes(short_version, "a501", short_end)).expect("reads"), sent);
+        assert!(PushdownFragment::decode(&bytes("07", "05", end)).is_err(), "its caller reads only raw rows");
+    }
 }
 
 #[test]
