@@ -5,9 +5,8 @@
 //! 2. [`GroupAlerts::evaluate`] applies a rule's result, and commits the changes. A ruler that cannot commit sends nothing.
 //! 3. [`GroupAlerts::send_alerts`] passes the alerts that are due on (`notices`). Built-in notifiers read them from the alert state instead.
 //! 4. The alerts of a rule that leaves the group expire, unless another group continues them (`moved`). Those of a group that vanished
-//!    together with its ruler are removed later (`abandoned`).
+//!    together with its ruler are removed later (`groups::abandoned`).
 
-mod abandoned;
 pub(crate) mod alert_copy;
 pub(crate) mod expand;
 mod former_copies;
@@ -31,18 +30,16 @@ use service::{ServiceContext, WorkLength};
 use session::{KnownSession, LiveMembership, NOTIFIER_LEASE, SessionError};
 use tracing::warn;
 
-pub(crate) use self::abandoned::retire_abandoned_groups;
 use self::expand::TemplateExpander;
-pub(crate) use self::moved::FormerRules;
+pub(crate) use self::moved::{FormerRules, drop_group};
 pub(crate) use self::namesakes::match_stored_ids;
 use self::namesakes::{make_id, match_ids};
 use self::notices::{GroupNotices, OwnedNotices};
 pub(crate) use self::owned_rule::{OwnedRule, PART_ALERTS_MAX, SharedAlerts};
-use crate::checks::failed_recordings::FailedRecordings;
-use crate::checks::gaps::DataGaps;
 use crate::definitions::load::LoadedGroup;
-use crate::group::memory::TextMemory;
-use crate::groups::WorkerPorts;
+use crate::input_health::failed_recordings::FailedRecordings;
+use crate::input_health::gaps::DataGaps;
+use crate::memory::TextMemory;
 use crate::metrics::AlertMetrics;
 use crate::query::{LiveQueriers, QuerySample};
 use crate::{AlertSettings, RulerError};
@@ -98,18 +95,25 @@ pub(crate) struct AlertEvaluation {
 }
 
 impl GroupAlerts {
-    pub(crate) fn new(notices: GroupNotices, ports: &WorkerPorts) -> Self {
+    pub(crate) fn new(
+        notices: GroupNotices,
+        context: ServiceContext,
+        gaps: DataGaps,
+        recordings: Arc<FailedRecordings>,
+        former: Arc<FormerRules>,
+        metrics: AlertMetrics,
+    ) -> Self {
         let GroupNotices { group, session, settings, .. } = notices.clone();
         Self {
-            context: ports.context.clone(),
+            context,
             group,
             session,
             notices,
-            gaps: ports.gaps.clone(),
-            recordings: Arc::clone(&ports.recordings),
-            former: Arc::clone(&ports.former_rules),
+            gaps,
+            recordings,
+            former,
             settings,
-            metrics: ports.metrics.alerts.clone(),
+            metrics,
             rule_ids: BTreeMap::new(),
             owned: OwnedAlerts::default(),
             eval_times_committed_ms: TimestampMs::ZERO,

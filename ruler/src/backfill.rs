@@ -16,9 +16,9 @@ use promql::function::FunctionKind;
 use selection::ExternalLabels;
 
 use crate::definitions::load::{LoadedGroup, load, resolve};
-use crate::group::record::name_results;
+use crate::evaluator::record::name_results;
 use crate::query::QuerySample;
-use crate::worker::schedule::GroupSchedule;
+use crate::schedule::GroupSchedule;
 use crate::{RulerConfig, RulerError};
 
 /// One recording rule with the settings of its group.

@@ -10,9 +10,9 @@
 //! Invariants: no stored sample changes; no time is filled from before an edit of the rules, or before a delete; a current evaluation
 //! waits for nothing here; alerting rules are never evaluated late.
 
-pub(crate) mod deletes;
 mod evidence;
 mod fill;
+pub(crate) mod missed;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,10 +26,10 @@ use tokio::sync::Semaphore;
 use tracing::info;
 
 use self::fill::OutageFiller;
+use self::missed::{MissedEvaluations, Outage};
 use crate::RulerError;
-use crate::group::recorder::GroupRecorder;
+use crate::evaluator::recorder::GroupRecorder;
 use crate::query::LiveQueriers;
-use crate::worker::missed::{MissedEvaluations, Outage};
 
 /// How many queries for missed evaluations a ruler runs at once: a tenth of the queriers' quota for rules.
 const QUERIES_AT_ONCE_MAX: usize = 2;

@@ -8,12 +8,12 @@ use std::time::Duration;
 use alerts::AlertTimes;
 use cluster::{ControlState, MemberRole};
 use config::norn::NornConfig;
+use config::rules::UnknownKeys;
 use discovery::AlertingConfig;
 use discovery::kubernetes::KubernetesClusters;
 use http_client::StreamDialer;
+use promql::ParserOptions;
 use session::ClusterSession;
-
-use crate::RuleSyntax;
 
 /// Configuration of the ruler role.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +36,15 @@ pub struct RulerConfig {
     pub alerting: AlertingConfig,
     /// Settings for all alerting rules.
     pub alerts: AlertSettings,
+}
+
+/// The syntax that rule files may use beyond what a stock Prometheus reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RuleSyntax {
+    /// The enabled feature gates of the query language.
+    pub parser: ParserOptions,
+    /// How unknown keys are handled.
+    pub unknown_keys: UnknownKeys,
 }
 
 /// How many alerts wait for one Alertmanager by default: as many as the cluster remembers, and twice what one rule may have.

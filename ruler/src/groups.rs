@@ -4,7 +4,8 @@
 //! changed group gets a new worker, which starts when the old one has ended: it keeps the alerts of the remaining rules, and
 //! ends the series that its rules no longer produce. A removed group ends all its series, lets its alerts expire and releases its lease.
 
-pub(crate) mod assignment;
+pub(crate) mod abandoned;
+pub(crate) mod uploads;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,22 +24,22 @@ use tracing::{info, warn};
 use crate::alerting::alert_copy::AlertStateCopy;
 use crate::alerting::notices::GroupNotices;
 use crate::alerting::{FormerRules, GroupAlerts};
+use crate::catch_up::missed::MissedEvaluations;
 use crate::catch_up::{CatchUpPorts, GroupCatchUp};
-use crate::checks::failed_recordings::FailedRecordings;
-use crate::checks::gaps::DataGaps;
-use crate::checks::late_input::{LateArrivals, LateInput};
-use crate::checks::missing_metrics::{LOOKUPS_AT_ONCE_MAX, MetricCheck};
 use crate::definitions::load::{ConfiguredGroups, LoadedGroup, NamedFile, resolve};
-use crate::group::endings::GroupEndings;
-use crate::group::recorder::GroupRecorder;
-use crate::group::{GroupEvaluator, WorkerState};
+use crate::evaluator::endings::GroupEndings;
+use crate::evaluator::recorder::GroupRecorder;
+use crate::evaluator::{GroupEvaluator, WorkerState};
+use crate::input_health::failed_recordings::FailedRecordings;
+use crate::input_health::gaps::DataGaps;
+use crate::input_health::late_input::{LateArrivals, LateInput};
+use crate::input_health::missing_metrics::{LOOKUPS_AT_ONCE_MAX, MetricCheck};
 use crate::metrics::RulerMetrics;
 use crate::query::LiveQueriers;
+use crate::schedule::GroupSchedule;
+use crate::scraper_wait::{ScraperBacklog, ScraperWait};
 use crate::senders::AlertSenders;
 use crate::status::{GroupStatus, SharedStatus};
-use crate::worker::missed::MissedEvaluations;
-use crate::worker::schedule::GroupSchedule;
-use crate::worker::scraper_wait::{ScraperBacklog, ScraperWait};
 use crate::worker::{GroupWorker, TAKEOVERS_AT_ONCE_MAX, WorkerSignals};
 use crate::{AlertSettings, RulerConfig};
 
@@ -333,7 +334,7 @@ impl GroupWorkers {
         status: &SharedStatus,
         config: &RulerConfig,
     ) -> GroupWorker {
-        let WorkerPorts { context, appender, metrics, senders, gaps, tenants, .. } = &self.ports;
+        let WorkerPorts { context, appender, metrics, gaps, tenants, .. } = &self.ports;
         let queriers = LiveQueriers {
             timed_out: Arc::default(),
             memory: Arc::clone(&self.ports.memory),
@@ -344,13 +345,7 @@ impl GroupWorkers {
             reads: group.reads,
             owner: group.owner.clone(),
         };
-        let notices = GroupNotices {
-            group: Arc::clone(group),
-            session: session.clone(),
-            senders: Arc::clone(senders),
-            settings: config.alerts.clone(),
-        };
-        let alerts = GroupAlerts::new(notices, &self.ports);
+        let alerts = self.build_alerts(session, group, config);
         let schedule = GroupSchedule::new(&group.file, &group.name, group.interval_ms);
         let endings = GroupEndings {
             group: Arc::clone(group),
@@ -382,6 +377,29 @@ impl GroupWorkers {
             gaps: gaps.clone(),
             stopping: self.stopping.clone(),
         }
+    }
+
+    fn build_alerts(
+        &self,
+        session: &KnownSession,
+        group: &Arc<LoadedGroup>,
+        config: &RulerConfig,
+    ) -> GroupAlerts {
+        let WorkerPorts { context, metrics, senders, gaps, recordings, former_rules, .. } = &self.ports;
+        let notices = GroupNotices {
+            group: Arc::clone(group),
+            session: session.clone(),
+            senders: Arc::clone(senders),
+            settings: config.alerts.clone(),
+        };
+        GroupAlerts::new(
+            notices,
+            context.clone(),
+            gaps.clone(),
+            Arc::clone(recordings),
+            Arc::clone(former_rules),
+            metrics.alerts.clone(),
+        )
     }
 
     fn build_metric_check(&self, evaluator: &GroupEvaluator, config: &RulerConfig) -> MetricCheck {

@@ -28,8 +28,8 @@ use tracing::warn;
 
 use crate::RulerError;
 use crate::definitions::load::LoadedGroup;
-use crate::worker::schedule::evaluation_span;
-use crate::worker::scraper_wait::ScraperBacklog;
+use crate::schedule::evaluation_span;
+use crate::scraper_wait::ScraperBacklog;
 
 /// One sample of a result; all have the time that was asked for. In a backfill, the value is all samples of a series.
 #[derive(Clone, Debug, PartialEq)]

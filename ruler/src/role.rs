@@ -16,19 +16,19 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 use tracing::warn;
 
-use crate::alarms::outage;
-use crate::alerting::{FormerRules, retire_abandoned_groups};
+use crate::alerting::FormerRules;
 use crate::catch_up::CatchUpPorts;
-use crate::checks::gaps::DataGaps;
 use crate::definitions::load::{ConfiguredGroups, NamedFile, load};
 use crate::definitions::resources::parse_resource;
-use crate::definitions::uploads;
-use crate::groups::{GroupWorkers, WorkerPorts};
+use crate::groups::abandoned::retire_abandoned_groups;
+use crate::groups::{GroupWorkers, WorkerPorts, uploads};
+use crate::input_health::gaps::DataGaps;
 use crate::metrics::RulerMetrics;
+use crate::rules_service::RulesService;
+use crate::scraper_wait::ScraperWait;
+use crate::self_monitoring::{checks, outage};
 use crate::senders::{AlertSenders, SendersMetrics};
-use crate::status::rules_service::RulesService;
-use crate::worker::scraper_wait::ScraperWait;
-use crate::{AlertmanagerAccess, GroupStatus, RulerConfig, RulerError, checks};
+use crate::{AlertmanagerAccess, GroupStatus, RulerConfig, RulerError};
 
 /// The ruler role of one process.
 pub struct RulerRole {
@@ -164,7 +164,10 @@ impl RulerRole {
             join(groups.ports.scraper_wait.run(&session), groups.ports.backlog.follow(&session)).await
         });
         self.spawn_loop("holds and ends of alerts", |groups| async move {
-            join(groups.ports.recordings.follow(&groups), retire_abandoned_groups(&groups)).await
+            let WorkerPorts { session, recordings, configured, .. } = &groups.ports;
+            let session = session.known().await;
+            let holds = recordings.follow(&session, configured, || groups.alert_settings().times);
+            join(holds, retire_abandoned_groups(&groups)).await
         });
         if self.sources.includes_uploads {
             let following = uploads::follow(Arc::clone(&self.groups));

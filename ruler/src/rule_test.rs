@@ -18,7 +18,7 @@ use storage::Queryable;
 
 use crate::alerting::expand::TemplateExpander;
 use crate::definitions::load::{LoadedGroup, NamedFile, resolve};
-use crate::group::record::name_results;
+use crate::evaluator::record::name_results;
 use crate::metrics::TemplateMetrics;
 use crate::query::{QuerySample, RuleQueries};
 use crate::{AlertSettings, RulerConfig, RulerError};

@@ -1,7 +1,6 @@
 //! The status of rule groups: the source of `/api/v1/rules`.
 
 pub(crate) mod peers;
-pub(crate) mod rules_service;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

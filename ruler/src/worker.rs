@@ -1,10 +1,7 @@
 //! The worker of one group: waits until it is assigned, evaluates one time after another, gives the group back.
 
-pub(crate) mod lapses;
-pub(crate) mod missed;
-pub(crate) mod progress;
-pub(crate) mod schedule;
-pub(crate) mod scraper_wait;
+mod lapses;
+mod progress;
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -22,18 +19,16 @@ use tracing::{info, warn};
 
 use self::lapses::run_while_member;
 use self::progress::GroupProgress;
-use self::schedule::GroupSchedule;
-use self::scraper_wait::ScraperWait;
 use crate::alerting::notices::OwnedNotices;
+use crate::assignment::{GroupAssignment, TAKE_LATER_GRACE, assignment, live_rulers};
 use crate::catch_up::GroupCatchUp;
-use crate::checks::gaps::DataGaps;
-use crate::checks::late_input::LateInput;
-use crate::checks::missing_metrics::MetricCheck;
-use crate::group::{GroupEvaluator, GroupLost, WorkerState};
-use crate::groups::assignment::{GroupAssignment, assignment, live_rulers};
+use crate::evaluator::{GroupEvaluator, GroupLost, WorkerState};
+use crate::input_health::gaps::DataGaps;
+use crate::input_health::late_input::LateInput;
+use crate::input_health::missing_metrics::MetricCheck;
+use crate::schedule::GroupSchedule;
+use crate::scraper_wait::{GroupWait, ScraperWait, is_exempt_from_wait};
 
-/// How long a free group is left to the ruler that should have it: a heartbeat and an election.
-pub(crate) const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);
 /// The pause while there is no membership, and after an attempt that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How many groups of a ruler ask for their lease or their state, or give their lease back, at once. Thousands of calls would delay its
@@ -277,7 +272,7 @@ impl GroupWorker {
 
     /// Evaluates the group whenever it is due, until it is lost, or handed over between two evaluations.
     async fn follow_schedule(&mut self, owned: &GroupLease, progress: &mut GroupProgress) {
-        let mut wait = self.scraper_wait.for_group(&self.evaluator, self.schedule, progress.next_ms());
+        let mut wait = self.begin_scraper_wait(progress.next_ms());
         loop {
             let (eval_ms, skipped) = tokio::select! {
                 // A slow group is always due, and must leave nevertheless.
@@ -296,6 +291,18 @@ impl GroupWorker {
             if let Err(GroupLost) = self.evaluate(owned, progress, eval_ms, skipped).await {
                 return;
             }
+        }
+    }
+
+    /// Returns the wait of the group, which was just taken and is next due at `next_ms`.
+    fn begin_scraper_wait(&self, next_ms: TimestampMs) -> GroupWait {
+        let GroupEvaluator { group, former_progress, session, status, .. } = &self.evaluator;
+        let is_exempt = is_exempt_from_wait(group, *former_progress, self.schedule, next_ms);
+        GroupWait {
+            pending: (!is_exempt).then(|| self.scraper_wait.clone()),
+            session: session.clone(),
+            schedule: self.schedule,
+            status: status.clone(),
         }
     }
 

@@ -2,12 +2,13 @@
 //! how long files and functions may be, and that every file says what it is.
 //!
 //! The rules stand here; the checkers in `layering/` know none of them and are tested on small inputs of their own. A
-//! new edge between crates is therefore a visible change of this file.
+//! new edge between crates, or a new order of modules, is therefore a visible change of this file.
 
 mod errors;
 mod fields;
 mod graph;
 mod manifest;
+mod modules;
 mod sizes;
 
 use std::collections::BTreeSet;
@@ -17,6 +18,7 @@ use std::process::Command;
 
 use fields::FieldNames;
 use graph::{DependencyKind, DependencyOwner, LayerException, LayerRules};
+use modules::{CrateSources, ModuleLayers};
 use sizes::{LongFunction, SizeLimits};
 
 const ROLES: [&str; 7] = ["scraper", "ingester", "gateway", "querier", "compactor", "ruler", "notifier"];
@@ -303,6 +305,39 @@ const OWNERS: [DependencyOwner; 24] = [
     DependencyOwner { dependency: "s3s*", crates: &["tests"], roles: false },
 ];
 
+/// The folders of the crates whose top-level modules are layers too.
+const LAYERED_CRATES: [(&str, ModuleLayers<'_>); 2] = [("querier", QUERIER_LAYERS), ("ruler", RULER_LAYERS)];
+
+/// Lowest first; a module may import only modules of lower layers.
+const QUERIER_LAYERS: ModuleLayers<'_> = &[
+    &["error", "metrics"],
+    &["data_nodes", "query_log"],
+    &["local"],
+    &["sources", "admin"],
+    &["fan_out"],
+    &["clusters"],
+    &["config", "status"],
+    &["serve", "forward"],
+    &["role"],
+];
+
+/// As those of the querier. `ruler/src/lib.rs` draws them.
+const RULER_LAYERS: ModuleLayers<'_> = &[
+    &["analysis", "senders", "assignment", "schedule", "delete_mark", "config", "error"],
+    &["definitions"],
+    &["status", "metrics"],
+    &["scraper_wait"],
+    &["query"],
+    &["input_health", "memory"],
+    &["alerting"],
+    &["evaluator"],
+    &["catch_up", "backfill", "rule_test"],
+    &["worker"],
+    &["groups"],
+    &["self_monitoring", "rules_service"],
+    &["role"],
+];
+
 const LIMITS: SizeLimits = SizeLimits { file_lines_max: 800, file_lines_noted: 500, function_lines_max: 70 };
 
 /// Functions that are longer than the limit, each for a reason.
@@ -347,6 +382,21 @@ fn crates_import_only_what_lies_below_them() {
     }
     assert!(packages.len() > 20, "cargo metadata lists all crates, got {}", packages.len());
     assert_none(&graph::check(&packages, &rules));
+}
+
+#[test]
+fn modules_import_only_what_lies_below_them() {
+    let mut errors = Vec::new();
+    for (folder, layers) in LAYERED_CRATES {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder);
+        let mut sources = CrateSources::new();
+        for path in sizes::source_files(&dir.join("src")) {
+            let name = path.strip_prefix(&dir).expect("it was found there").display().to_string();
+            sources.insert(name, fs::read_to_string(&path).expect("a source file is readable text"));
+        }
+        errors.extend(modules::check(&sources, layers).iter().map(|error| format!("{folder}/{error}")));
+    }
+    assert_none(&errors);
 }
 
 #[test]

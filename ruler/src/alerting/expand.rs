@@ -18,7 +18,7 @@ use templates::{AlertData, AlertTemplate, ExpandOutcome, QueryResults, TemplateE
 use tracing::warn;
 
 use crate::RulerError;
-use crate::group::memory::TextMemory;
+use crate::memory::TextMemory;
 use crate::metrics::TemplateMetrics;
 use crate::query::{QuerySample, RuleQueries};
 
@@ -232,16 +232,6 @@ impl TemplateExpander {
         let name = self.template_name();
         Ok(format!("<error expanding template: error executing template {name}: {reason}>"))
     }
-}
-
-/// Checks the templates of a rule; returns an error for each invalid one.
-pub(crate) fn check_templates(rule: &AlertingRule) -> impl Iterator<Item = (String, TemplateError)> {
-    let name = format!("__alert_{}", rule.alert);
-    let labels = rule.labels.iter().map(|(label, text)| (format!("label {label:?}"), text));
-    let annotations = rule.annotations.iter().map(|(label, text)| (format!("annotation {label:?}"), text));
-    labels.chain(annotations).filter_map(move |(location, text)| {
-        templates::check_alert_template(&name, text).err().map(|error| (location, error))
-    })
 }
 
 fn to_pairs(labels: &LabelSet) -> Vec<(String, String)> {

@@ -24,10 +24,10 @@ use super::namesakes::{FORMER_NAMESAKES_MAX, list_alerting, list_ids, make_id, m
 use super::owned_rule::{RuleState, StoredRule, load_in_parts, split_into_parts};
 use super::{GroupAlerts, OwnedAlerts, SharedAlerts, commit_error, report_ends};
 use crate::alerting::alert_copy::AlertStateCopy;
-use crate::checks::gaps::DataGaps;
 use crate::definitions::expression::RuleExpression;
 use crate::definitions::load::{ConfiguredGroups, LoadedGroup};
-use crate::group::memory::TextMemory;
+use crate::input_health::gaps::DataGaps;
+use crate::memory::TextMemory;
 use crate::{AlertSettings, RulerError};
 
 /// How long one copy serves further rules, unless the rules change: all groups have their first evaluation within about this time.
@@ -80,12 +80,12 @@ impl FormerRules {
     }
 
     /// Returns whether this ruler has a group with rules under the name of a lease.
-    pub(super) fn is_configured(&self, lease: &str) -> bool {
+    pub(crate) fn is_configured(&self, lease: &str) -> bool {
         self.configured.index().has_lease(lease)
     }
 
     /// Changes a former group under its lease. Returns `false` if a ruler holds the group.
-    pub(super) async fn change_if_free<F: Future<Output = Result<(), SessionError>>>(
+    pub(crate) async fn change_if_free<F: Future<Output = Result<(), SessionError>>>(
         &self,
         lease: &str,
         session: &KnownSession,
@@ -369,7 +369,7 @@ impl GroupAlerts {
 }
 
 /// Removes a group that was taken from the alert state, and reports the ends of its alerts.
-pub(super) async fn drop_group(
+pub(crate) async fn drop_group(
     session: &KnownSession,
     settings: &AlertSettings,
     right: GroupRight,

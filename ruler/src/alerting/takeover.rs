@@ -15,7 +15,7 @@ use tracing::warn;
 use super::owned_rule::{OwnedRule, RuleState, load_in_parts};
 use super::{GroupAlerts, OwnedAlerts};
 use crate::RulerError;
-use crate::group::memory::estimate_loaded_bytes;
+use crate::memory::estimate_loaded_bytes;
 use crate::status::AlertCounts;
 
 impl GroupAlerts {

@@ -12,8 +12,8 @@ use proto::query::InputResponse;
 use service::chain;
 
 use super::GroupCatchUp;
+use super::missed::Outage;
 use crate::RulerError;
-use crate::worker::missed::Outage;
 
 /// How many of its usual steps a series gets to go on: one until its next sample, and two for that to arrive.
 const GO_ON_STEPS: i64 = 3;

@@ -14,12 +14,12 @@ use storage::{AppendOutcome, MemoryReservation, QueryMemory, SeriesWrite};
 
 use super::GroupCatchUp;
 use super::evidence::Objection;
+use super::missed::CHANGED_REASON;
 use crate::RulerError;
-use crate::catch_up::deletes::DeleteMark;
-use crate::group::memory::estimate_bytes;
-use crate::group::recorder::{RuleSeries, append};
+use crate::delete_mark::DeleteMark;
+use crate::evaluator::recorder::{RuleSeries, append};
+use crate::memory::estimate_bytes;
 use crate::query::LiveQueriers;
-use crate::worker::missed::CHANGED_REASON;
 
 /// How much later a value is stored if a staleness marker has its time. The marker stays, but hides the series no longer.
 const AFTER_MARKER_MS: i64 = 1;

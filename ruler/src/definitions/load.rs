@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use access::NamespaceOwner;
 use config::TextPosition;
-use config::rules::{RecordingRule, RuleConfig, RuleFile, RuleReads, UnknownKeys};
+use config::rules::{AlertingRule, RecordingRule, RuleConfig, RuleFile, RuleReads};
 use model::LabelSet;
 use parking_lot::Mutex;
 use promql::ParserOptions;
 use service::chain;
 use service::files::expand;
+use templates::TemplateError;
 
-use crate::alerting::expand::check_templates;
 use crate::analysis::inputs::GroupInputs;
 use crate::definitions::expression::RuleExpression;
-use crate::{RulerConfig, RulerError};
+use crate::{RuleSyntax, RulerConfig, RulerError};
 
 /// A valid rule file with its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,15 +187,6 @@ pub(crate) fn load(config: &RulerConfig) -> Result<(Vec<NamedFile>, Vec<PathBuf>
     if errors.is_empty() { Ok((read, unmatched)) } else { Err(RulerError::Invalid(errors)) }
 }
 
-/// The syntax that rule files may use beyond what a stock Prometheus reads.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RuleSyntax {
-    /// The enabled feature gates of the query language.
-    pub parser: ParserOptions,
-    /// How unknown keys are handled.
-    pub unknown_keys: UnknownKeys,
-}
-
 /// Parses a rule file, including its expressions and templates.
 ///
 /// # Errors
@@ -237,6 +228,16 @@ pub(crate) fn check_rule(rule: &RuleConfig, parser: ParserOptions) -> Vec<String
         errors.extend(check_templates(rule).map(|(what, error)| format!("{what}: {error}")));
     }
     errors
+}
+
+/// Checks the templates of a rule; returns an error for each invalid one.
+fn check_templates(rule: &AlertingRule) -> impl Iterator<Item = (String, TemplateError)> {
+    let name = format!("__alert_{}", rule.alert);
+    let labels = rule.labels.iter().map(|(label, text)| (format!("label {label:?}"), text));
+    let annotations = rule.annotations.iter().map(|(label, text)| (format!("annotation {label:?}"), text));
+    labels.chain(annotations).filter_map(move |(location, text)| {
+        templates::check_alert_template(&name, text).err().map(|error| (location, error))
+    })
 }
 
 /// Returns a file's groups, with defaults applied.

@@ -13,8 +13,8 @@ use alerts::{ProgressKind, RecordingProgress};
 use model::{TimeRange, TimestampMs};
 use tokio::time::Instant;
 
-use crate::catch_up::deletes::DeleteMark;
-use crate::worker::missed::{CHANGED_REASON, MissedEvaluations, Outage};
+use crate::catch_up::missed::{CHANGED_REASON, MissedEvaluations, Outage};
+use crate::delete_mark::DeleteMark;
 
 /// How far a group may have come beyond a periodic progress, which an alert state stored before 0.7.0 has.
 const PERIODIC_COMMIT_MS_MAX: i64 = 75_000;

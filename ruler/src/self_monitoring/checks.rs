@@ -1,9 +1,4 @@
-//! Watches what keeps rules from doing their work: groups that stall or fail, and outages that leave a gap in the data.
-
-pub(crate) mod failed_recordings;
-pub(crate) mod gaps;
-pub(crate) mod late_input;
-pub(crate) mod missing_metrics;
+//! Watches what keeps rules from doing their work: raises alarms for groups that stall or fail, and notes outages as gaps in the data.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};

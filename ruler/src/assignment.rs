@@ -5,8 +5,13 @@
 //! a grace period, because the ruler that should have it does not know the group, is left over: another takes it, and keeps it
 //! for as long as the same rulers live.
 
+use std::time::Duration;
+
 use cluster::{ControlState, MemberRole, rendezvous};
 use model::{Epoch, NodeId};
+
+/// How long a free group is left to the ruler that should have it: a heartbeat and an election.
+pub(crate) const TAKE_LATER_GRACE: Duration = Duration::from_secs(5);
 
 /// What to do about one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

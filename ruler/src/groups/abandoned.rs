@@ -13,9 +13,9 @@ use service::chain;
 use session::{KnownSession, SessionError};
 use tracing::{info, warn};
 
-use super::moved::drop_group;
-use crate::groups::GroupWorkers;
-use crate::groups::assignment::live_rulers;
+use super::GroupWorkers;
+use crate::alerting::drop_group;
+use crate::assignment::live_rulers;
 
 /// As long as possible, since rules may only be slow to load. Two checks fit in before the built-in Alertmanager resolves the alerts.
 const ABANDONED_AFTER_MS: i64 = proto::timers::UNRENEWED_ALERT_MS - 2 * CHECK_INTERVAL.as_millis() as i64;
@@ -46,7 +46,7 @@ pub(crate) async fn retire_abandoned_groups(groups: &GroupWorkers) -> Infallible
 /// Retires what is abandoned. Returns whether this ruler knew all groups of the alert state.
 async fn check_groups(groups: &GroupWorkers, session: &KnownSession) -> bool {
     let former = &groups.ports.former_rules;
-    let Some(state) = former.alert_state.read(session).await else { return false };
+    let Some(state) = groups.ports.alert_state.read(session).await else { return false };
     let unknown: Vec<_> = state.groups().filter(|(lease, _)| !former.is_configured(lease)).collect();
     for (lease, _) in unknown.iter().filter(|(_, group)| is_untouched(group)) {
         if let Err(error) =

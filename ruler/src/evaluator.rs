@@ -6,7 +6,6 @@
 //! shards, where those of `rules_to_look_up` are searched.
 
 pub(crate) mod endings;
-pub(crate) mod memory;
 mod open_series;
 pub(crate) mod record;
 pub(crate) mod recorder;

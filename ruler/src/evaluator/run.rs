@@ -21,10 +21,10 @@ use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
 use super::GroupEvaluator;
-use super::memory::{TextMemory, estimate_bytes};
 use crate::RulerError;
 use crate::definitions::load::LoadedGroup;
-use crate::group::recorder::{RuleSeries, append};
+use crate::evaluator::recorder::{RuleSeries, append};
+use crate::memory::{TextMemory, estimate_bytes};
 use crate::query::{LiveQueriers, QuerySample, ResultNotes};
 use crate::status::AlertCounts;
 

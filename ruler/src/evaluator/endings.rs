@@ -22,10 +22,9 @@ use storage::{Appender, MemoryPool, SeriesWrite, WriteRequest};
 use tracing::warn;
 use writer::marker_delay;
 
+use crate::assignment::{TAKE_LATER_GRACE, live_rulers};
 use crate::definitions::load::LoadedGroup;
-use crate::groups::assignment::live_rulers;
-use crate::worker::TAKE_LATER_GRACE;
-use crate::worker::schedule::GroupSchedule;
+use crate::schedule::GroupSchedule;
 
 /// How far back the samples of another ruler are looked for: the default lookback, and two intervals of that length.
 const LOOKUP_RANGE_MS: i64 = 900_000;

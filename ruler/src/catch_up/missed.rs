@@ -10,11 +10,11 @@ use session::KnownSession;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::catch_up::deletes::DeleteMark;
 use crate::definitions::load::LoadedGroup;
+use crate::delete_mark::DeleteMark;
 use crate::metrics::CatchUpMetrics;
+use crate::schedule::GroupSchedule;
 use crate::status::SharedStatus;
-use crate::worker::schedule::GroupSchedule;
 
 /// How many outages of a group wait to be made up for. Further ones are given up.
 const OUTAGES_MAX: usize = 64;

@@ -11,7 +11,7 @@ use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
 
 use crate::RulerError;
 use crate::definitions::load::LoadedGroup;
-use crate::group::record::name_results;
+use crate::evaluator::record::name_results;
 use crate::query::QuerySample;
 
 /// The most series of a result that are named on an async thread.

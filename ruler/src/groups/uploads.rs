@@ -16,9 +16,9 @@ use futures::FutureExt as _;
 use service::chain;
 use storage::{MemoryError, MemoryReservation};
 
+use super::{GroupWorkers, UploadKey};
 use crate::RulerError;
 use crate::definitions::load::NamedFile;
-use crate::groups::{GroupWorkers, UploadKey};
 
 /// Applying a change looks at all groups, so the uploads within this time are applied together.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

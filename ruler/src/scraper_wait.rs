@@ -30,9 +30,9 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 pub(crate) use self::backlog::ScraperBacklog;
-use crate::group::GroupEvaluator;
+use crate::definitions::load::LoadedGroup;
+use crate::schedule::GroupSchedule;
 use crate::status::SharedStatus;
-use crate::worker::schedule::GroupSchedule;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,10 +47,10 @@ pub(crate) struct ScraperWait {
 /// The wait of one group under one lease.
 pub(crate) struct GroupWait {
     /// `None` once the group may be evaluated.
-    pending: Option<ScraperWait>,
-    session: KnownSession,
-    schedule: GroupSchedule,
-    status: SharedStatus,
+    pub(crate) pending: Option<ScraperWait>,
+    pub(crate) session: KnownSession,
+    pub(crate) schedule: GroupSchedule,
+    pub(crate) status: SharedStatus,
 }
 
 /// What one round of questions has found.
@@ -83,27 +83,6 @@ impl ScraperWait {
             self.behind_until_ms.send_replace(None);
         }
     }
-
-    /// Returns the wait of a group that was just taken, and is next due at `next_ms`.
-    pub(crate) fn for_group(
-        &self,
-        evaluator: &GroupEvaluator,
-        schedule: GroupSchedule,
-        next_ms: TimestampMs,
-    ) -> GroupWait {
-        let is_exempt = match evaluator.former_progress {
-            Some(former) => continues_without_break(former, schedule, next_ms),
-            // Only groups with recording rules always commit their progress. So missing progress proves that a group is
-            // new only if it has such rules.
-            None => evaluator.group.recording_rules().next().is_some(),
-        };
-        GroupWait {
-            pending: (!is_exempt).then(|| self.clone()),
-            session: evaluator.session.clone(),
-            schedule,
-            status: evaluator.status.clone(),
-        }
-    }
 }
 
 impl GroupWait {
@@ -119,6 +98,21 @@ impl GroupWait {
         let behind_until_ms = *ends.wait_for(Option::is_some).await.expect("the wait holds the sender");
         self.status.note_scraper_wait(began.elapsed());
         behind_until_ms.map_or(next_ms, |until_ms| next_ms.max(self.schedule.next_after(until_ms)))
+    }
+}
+
+/// Returns whether a group that was just taken, and is next due at `next_ms`, need not wait.
+pub(crate) fn is_exempt_from_wait(
+    group: &LoadedGroup,
+    former: Option<RecordingProgress>,
+    schedule: GroupSchedule,
+    next_ms: TimestampMs,
+) -> bool {
+    match former {
+        Some(former) => continues_without_break(former, schedule, next_ms),
+        // Only groups with recording rules always commit their progress. So missing progress proves that a group is
+        // new only if it has such rules.
+        None => group.recording_rules().next().is_some(),
     }
 }
 

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use session::{KnownSession, ShardMark};
 use tracing::{debug, info};
 
-use crate::catch_up::deletes::DeleteMark;
+use crate::delete_mark::DeleteMark;
 
 /// How often the shards are asked.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);

@@ -19,9 +19,10 @@ use alerts::AlertTimes;
 use model::{TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use proto::rules::RecordingOutcome;
+use session::KnownSession;
 
 use self::readers::{InputLoss, find_alerting_readers};
-use crate::groups::GroupWorkers;
+use crate::definitions::load::ConfiguredGroups;
 use crate::status::peers::ask_for_recordings;
 
 /// Far below the lookback, for which the last results of a failed rule stay visible.
@@ -76,14 +77,19 @@ impl FailedRecordings {
     }
 
     /// Keeps the gaps current until it is dropped.
-    pub(crate) async fn follow(&self, groups: &GroupWorkers) -> Infallible {
-        let session = &groups.ports.session.wait_joined().await;
+    pub(crate) async fn follow(
+        &self,
+        session: &KnownSession,
+        groups: &ConfiguredGroups,
+        read_times: impl Fn() -> AlertTimes,
+    ) -> Infallible {
+        session.wait_joined().await;
         loop {
-            let configured = groups.ports.configured.get();
+            let configured = groups.get();
             if configured.iter().any(|group| group.recording_rules().next().is_some()) {
                 self.merge(ask_for_recordings(session).await);
             }
-            let AlertTimes { outage_tolerance_ms, lookback_ms, .. } = groups.alert_settings().times;
+            let AlertTimes { outage_tolerance_ms, lookback_ms, .. } = read_times();
             let failures = self.list_failures(outage_tolerance_ms);
             if failures.is_empty() {
                 self.losses.lock().clear();
