@@ -70,9 +70,7 @@ struct EndingTimes {
 pub(crate) fn end_removed(shared: &Arc<ScraperShared>, target: &Arc<ScrapeTarget>, open: OpenSeries) {
     let now_ms = TimestampMs::now();
     // A target that replaces this one has its first scrape within an interval.
-    let Some(delay) = delay_of(shared, target, now_ms.saturating_add(interval_ms(target))) else {
-        return write_markers(shared, target, open.listed, now_ms);
-    };
+    let delay = delay_of(target, now_ms.saturating_add(interval_ms(target)));
     let planned_ms = ScrapeSchedule::new(target.interval_ms, target.identity).next_after(now_ms);
     // The wait has a limit, and a marker from the future would come after a successor's samples.
     let written_ms = now_ms.saturating_add(i64::try_from(delay.as_millis()).unwrap_or(i64::MAX));
@@ -92,14 +90,8 @@ pub(crate) fn end_vanished(
     scraped: Vec<SeriesHandle>,
     scrape_ms: TimestampMs,
 ) {
-    if let Some(delay) = delay_of(shared, target, scrape_ms) {
-        end_left_open(
-            shared,
-            target,
-            scraped,
-            EndingTimes { since_ms: scrape_ms, marker_ms: scrape_ms, delay },
-        );
-    }
+    let times = EndingTimes { since_ms: scrape_ms, marker_ms: scrape_ms, delay: delay_of(target, scrape_ms) };
+    end_left_open(shared, target, scraped, times);
 }
 
 fn end_listed(
@@ -260,8 +252,8 @@ fn interval_ms(target: &ScrapeTarget) -> i64 {
     i64::try_from(target.interval_ms).unwrap_or(i64::MAX)
 }
 
-fn delay_of(shared: &ScraperShared, target: &ScrapeTarget, successor_ms: TimestampMs) -> Option<Duration> {
-    marker_delay(&shared.session.state(), successor_ms, interval_ms(target), TimestampMs::now())
+fn delay_of(target: &ScrapeTarget, successor_ms: TimestampMs) -> Duration {
+    marker_delay(successor_ms, interval_ms(target), TimestampMs::now())
 }
 
 /// Runs an ending after a delay, unless the process stops first.

@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::ClusterLevel;
 use parking_lot::Mutex;
 use session::LiveMembership;
 use tokio::sync::Notify;
@@ -155,9 +154,7 @@ fn settle(shared: &ScraperShared, scrape: FinishedScrape, outcome: HeldOutcome) 
 fn pass_on(shared: &ScraperShared, scrape: FinishedScrape) {
     let FinishedScrape { report, mut data, .. } = scrape;
     shared.remotes.push(|| remote_items(&data), &data.metadata);
-    if let Some(tenants) = &shared.tenants
-        && shared.session.state().level >= ClusterLevel::OWNER_MARKS
-    {
+    if let Some(tenants) = &shared.tenants {
         mark_owner(&mut data, &report.status().target, &tenants.borrow());
     }
     if shared.stores_samples {

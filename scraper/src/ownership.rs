@@ -17,9 +17,7 @@ pub(crate) mod zone_counts;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::{
-    ClusterLevel, ControlState, DiscoveredJobs, MemberRole, ScrapeJobKey, TargetCounts, rendezvous,
-};
+use cluster::{ControlState, DiscoveredJobs, MemberRole, ScrapeJobKey, TargetCounts, rendezvous};
 use model::NodeId;
 use session::LiveMembership;
 
@@ -42,9 +40,8 @@ pub(crate) struct TargetOwnership {
     live: Vec<NodeId>,
     /// Empty while zones do not count.
     zones: BTreeMap<String, ZoneScrapers>,
-    /// What the scrapers have discovered. `None` below the cluster level of these reports, where targets are hashed by their identity, as
-    /// earlier releases do.
-    jobs: Option<BTreeMap<NodeId, Arc<DiscoveredJobs>>>,
+    /// What the scrapers have discovered.
+    jobs: BTreeMap<NodeId, Arc<DiscoveredJobs>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,13 +55,9 @@ impl TargetOwnership {
     /// Reads the inputs from the control state. A member that is not live there with the same epoch owns nothing.
     pub(crate) fn new(membership: Option<LiveMembership>, state: &ControlState) -> Self {
         let own = membership.filter(|m| state.is_current(m.node, m.epoch));
-        let uses_zones = state.level >= ClusterLevel::SCRAPE_ZONES;
-        let mut scrapers = Vec::new();
-        for member in state.live(MemberRole::Scraper) {
-            scrapers.push((member.node, if uses_zones { member.zone.as_str() } else { "" }));
-        }
-        let jobs = (state.level >= ClusterLevel::DISCOVERED_JOBS).then(|| state.scrape_jobs.clone());
-        Self { jobs, ..Self::from_scrapers(own, &scrapers, &state.target_counts) }
+        let scrapers: Vec<(NodeId, &str)> =
+            state.live(MemberRole::Scraper).map(|member| (member.node, member.zone.as_str())).collect();
+        Self { jobs: state.scrape_jobs.clone(), ..Self::from_scrapers(own, &scrapers, &state.target_counts) }
     }
 
     /// `scrapers` are the live ones with their zones, ordered by id.
@@ -86,7 +79,7 @@ impl TargetOwnership {
             let steps = capacity.saturating_mul(SHARE_STEPS) / counts.in_zone(zone).max(1);
             in_zone.kept_steps = steps.min(SHARE_STEPS);
         }
-        Self { own: own.filter(|own| live.contains(&own.node)), live, zones, jobs: None }
+        Self { own: own.filter(|own| live.contains(&own.node)), live, zones, jobs: BTreeMap::new() }
     }
 
     /// Returns whether this scraper is a member.
@@ -96,7 +89,7 @@ impl TargetOwnership {
 
     /// Returns the membership once its share is known. A scraper that has joined again owns no job until it has reported them.
     pub(crate) fn settled_membership(&self) -> Option<LiveMembership> {
-        self.own.filter(|own| self.jobs.as_ref().is_none_or(|jobs| jobs.contains_key(&own.node)))
+        self.own.filter(|own| self.jobs.contains_key(&own.node))
     }
 
     /// Returns whether another scraper has discovered more of a job than this one, which lacks `missing_sources`.
@@ -128,8 +121,7 @@ impl TargetOwnership {
 
     /// Returns the owner of a target.
     pub(crate) fn owner(&self, target: &ScrapeTarget) -> Option<NodeId> {
-        let hash = if self.jobs.is_some() { target.placement } else { target.identity };
-        self.choose(&target.job.job_name, hash, &target.zone)
+        self.choose(&target.job.job_name, target.placement, &target.zone)
     }
 
     /// Returns whether this scraper owns a target.
@@ -174,7 +166,7 @@ impl TargetOwnership {
     }
 
     fn missing_sources(&self, node: NodeId, job: ScrapeJobKey) -> Option<u32> {
-        self.jobs.as_ref()?.get(&node)?.missing_sources(job)
+        self.jobs.get(&node)?.missing_sources(job)
     }
 
     fn own_node(&self) -> Option<NodeId> {
@@ -194,7 +186,6 @@ mod tests {
     use model::Epoch;
 
     use super::*;
-    use crate::target_list::tests::list;
 
     fn ownership(own: u64, live: &[u64]) -> TargetOwnership {
         let scrapers: Vec<(NodeId, &str)> = live.iter().map(|node| (NodeId(*node), "")).collect();
@@ -243,28 +234,6 @@ mod tests {
     }
 
     #[test]
-    fn before_the_level_of_zones_targets_are_shared_as_in_earlier_releases() {
-        let mut state = ControlState::default();
-        let settings = cluster::ClusterSettings::default();
-        state.apply(cluster::ControlCommand::Establish { settings, ingesters: Vec::new() });
-        for zone in ["a", "b"] {
-            state.apply(cluster::ControlCommand::Join {
-                name: zone.to_owned(),
-                role: MemberRole::Scraper,
-                zone: zone.to_owned(),
-                grpc_address: String::new(),
-                http_address: String::new(),
-                disk_id: String::new(),
-                claimed: None,
-            });
-        }
-        state.level = ClusterLevel(ClusterLevel::SCRAPE_ZONES.0 - 1);
-        assert!(!TargetOwnership::new(None, &state).uses_zones());
-        state.level = ClusterLevel::SCRAPE_ZONES;
-        assert!(TargetOwnership::new(None, &state).uses_zones());
-    }
-
-    #[test]
     fn a_job_is_shared_among_those_that_have_discovered_the_most_of_it() {
         let scrapers = [(NodeId(0), "a"), (NodeId(1), "b"), (NodeId(2), "b")];
         for (missing_sources, zone, expected) in [
@@ -280,24 +249,10 @@ mod tests {
                 jobs.insert(*node, Arc::new(DiscoveredJobs::new(missing.map(|missing| ("job", missing)))));
             }
             let all = TargetOwnership::from_scrapers(None, &scrapers, &TargetCounts::default());
-            let ownership = TargetOwnership { jobs: Some(jobs), ..all };
+            let ownership = TargetOwnership { jobs, ..all };
             let owners = (0..100).filter_map(|hash| ownership.choose("job", hash, zone));
             let owners: BTreeSet<u64> = owners.map(|node| node.0).collect();
             assert_eq!(Vec::from_iter(owners), expected, "{missing_sources:?} in {zone:?}");
-        }
-    }
-
-    #[test]
-    fn before_the_level_of_reports_targets_are_hashed_as_in_earlier_releases() {
-        let mut state = ControlState::default();
-        state.level = ClusterLevel(ClusterLevel::DISCOVERED_JOBS.0 - 1);
-        let live = [3, 5, 9].map(NodeId);
-        let ownership = TargetOwnership { live: live.to_vec(), ..TargetOwnership::new(None, &state) };
-        for port in 1..30 {
-            let text =
-                format!("scrape_configs: [{{job_name: a, static_configs: [{{targets: ['a:{port}']}}]}}]");
-            let target = list(&text).targets.remove(0);
-            assert_eq!(ownership.owner(&target), rendezvous::owner(&target.identity.to_le_bytes(), live));
         }
     }
 
@@ -332,6 +287,6 @@ mod tests {
     fn without_membership_nothing_is_owned() {
         let lapsed = TargetOwnership { own: None, ..ownership(1, &[1]) };
         assert!(!lapsed.is_member() && !(0..100).any(|identity| owns(&lapsed, identity)));
-        assert_eq!(TargetOwnership::new(None, &ControlState::default()), TargetOwnership::default());
+        assert_eq!(TargetOwnership::new(None, &ControlState::newest()), TargetOwnership::default());
     }
 }

@@ -153,11 +153,6 @@ impl LoopReconciler {
     fn reconcile(&mut self) {
         let state = self.shared.session.state();
         let ownership = TargetOwnership::new(self.shared.session.presumed_membership(), &state);
-        // The cluster level decides how a scrape is stored. At the initial level, tenants could read the metadata of
-        // each other's targets.
-        if ownership.is_member() && self.shared.stores_samples && !state.has_level() {
-            return self.gate.close("the cluster is being bootstrapped; scraping begins afterwards");
-        }
         let targets = self.targets.borrow_and_update().clone();
         self.update_gate(&ownership, &targets);
         if !self.waiting.is_empty() && self.admitted_at.elapsed() >= ADMISSION_RETRY {

@@ -17,7 +17,7 @@ use model::{ErrorKind, LabelSet, ShardId, TimestampMs};
 use parking_lot::Mutex;
 use proto::error::row_of;
 use session::{KnownSession, LossLog};
-use storage::{AppendOutcome, LimitRefusal, SampleRefusal, StorageError, WRITE_TICK, time_to_write_tick};
+use storage::{AppendOutcome, LimitRefusal, StorageError, WRITE_TICK, time_to_write_tick};
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -205,7 +205,9 @@ impl WriteBuffer {
     fn note_appended(&self, batch: &[WaitingPart], outcome: AppendOutcome) {
         self.metrics.count_outcome(&outcome);
         for (reason, samples) in outcome.refusals() {
-            self.log_lost(reason.as_str(), samples, || describe_refusal(batch, &outcome, reason));
+            self.log_lost(reason.as_str(), samples, || {
+                outcome.example(reason).unwrap_or_default().to_owned()
+            });
         }
         for part in batch {
             self.metrics.waiting_samples.dec_by(part.samples() as i64);
@@ -234,16 +236,6 @@ impl WriteBuffer {
     }
 }
 
-/// Returns an example of the samples of a batch that were refused for one reason. Below cluster level 9, the shard may have named none.
-fn describe_refusal(batch: &[WaitingPart], outcome: &AppendOutcome, reason: SampleRefusal) -> String {
-    let limit = outcome.limit_reason().filter(|_| reason == SampleRefusal::OverLimit);
-    if let Some(example) = outcome.example(reason).or(limit) {
-        return example.to_owned();
-    }
-    let urls: Vec<String> = batch.iter().map(|part| part.report.status().target.url.to_string()).collect();
-    format!("a series of one of these targets: {}", urls.join(", "))
-}
-
 /// Returns the limit that refused series of a scrape, if any.
 fn limit_of(data: &AppendData, limits: &[LimitRefusal]) -> Option<String> {
     if limits.is_empty() {
@@ -258,37 +250,4 @@ fn limit_of(data: &AppendData, limits: &[LimitRefusal]) -> Option<String> {
 /// callers that cannot wait.
 fn is_final(error: &StorageError) -> bool {
     !row_of(error.kind).retry && error.kind != ErrorKind::LimitExceeded
-}
-
-#[cfg(test)]
-mod tests {
-    use cluster::ShardMap;
-    use model::NodeId;
-    use writer::{HandleSample, SeriesHandle};
-
-    use super::*;
-    use crate::status::TargetStatus;
-    use crate::target_list::tests::list;
-
-    #[test]
-    fn each_reason_of_refusal_has_its_own_example() {
-        let target =
-            list("scrape_configs: [{job_name: j, static_configs: [{targets: ['t:1']}]}]").targets.remove(0);
-        let report = Arc::new(ScrapeReport::new(Arc::new(TargetStatus::new(target))));
-        let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", "usual")]));
-        let samples = vec![HandleSample::float(series, TimestampMs(5), 0.0)];
-        let data = AppendData { samples, ..AppendData::default() };
-        let part = parts_of(&ShardMap::even(vec![vec![NodeId(1)]]), data).remove(0);
-        let batch = [WaitingPart { part, scraped: Instant::now(), due: Instant::now(), report }];
-        let examples = vec![(SampleRefusal::OutOfOrder, "series usual".to_owned())];
-        let outcome = AppendOutcome { examples, over_limit: 1, ..AppendOutcome::default() };
-        for (reason, words) in [
-            (SampleRefusal::OutOfOrder, "usual"),
-            (SampleRefusal::OverLimit, "a limit of series"),
-            (SampleRefusal::Conflicting, "http://t:1/metrics"),
-        ] {
-            let example = describe_refusal(&batch, &outcome, reason);
-            assert!(example.contains(words), "{reason:?}: {example}");
-        }
-    }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterLevel, ControlCommand, DiscoveredJobs};
+use cluster::{ControlCommand, DiscoveredJobs};
 use session::{KnownSession, LiveMembership};
 use tokio::sync::watch;
 use tracing::warn;
@@ -21,7 +21,6 @@ pub(crate) async fn report(session: KnownSession, mut targets: watch::Receiver<A
     let mut reported: Option<(LiveMembership, DiscoveredJobs)> = None;
     loop {
         if let Some(membership @ LiveMembership { node, epoch }) = session.membership()
-            && session.state().level >= ClusterLevel::DISCOVERED_JOBS
             && reported.as_ref().is_none_or(|(under, known)| *under != membership || *known != jobs)
         {
             match session.propose(&ControlCommand::ReportJobs { node, epoch, jobs: jobs.clone() }).await {

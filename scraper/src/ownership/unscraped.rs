@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use alerts::Alarm;
-use cluster::{ClusterLevel, ClusterMember, MemberRole};
+use cluster::{ClusterMember, MemberRole};
 use futures::future::join_all;
 use model::NodeId;
 use proto::connect::{AddressError, MESSAGE_BYTES_MAX};
@@ -68,8 +68,8 @@ impl UnscrapedCheck {
         let session = &self.shared.session;
         let state = session.state();
         let ownership = TargetOwnership::new(session.membership(), &state);
-        // Earlier releases cannot answer, and a lost control group has an alarm of its own.
-        if state.level < ClusterLevel::DISCOVERED_JOBS || !ownership.is_member() {
+        // A lost control group has an alarm of its own.
+        if !ownership.is_member() {
             return Vec::new();
         }
         let peers: Vec<&ClusterMember> =

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use cluster::{ClusterLevel, ClusterMember, MemberRole};
+use cluster::{ClusterMember, MemberRole};
 use futures::future::join_all;
 use model::labels::METRIC_NAME;
 use model::{TimeRange, TimestampMs};
@@ -85,10 +85,7 @@ impl HandOverWaits {
 
 /// Returns once all other scrapers have confirmed that they let go.
 async fn wait_for_peers(session: &KnownSession, cause: MoveCause) {
-    let version = match cause {
-        MoveCause::ControlState(version) if session.state().level >= ClusterLevel::SCRAPE_PROGRESS => version,
-        MoveCause::ControlState(_) | MoveCause::TargetList => return std::future::pending().await,
-    };
+    let MoveCause::ControlState(version) = cause else { return std::future::pending().await };
     loop {
         let state = session.state();
         let peers = state.live(MemberRole::Scraper).filter(|peer| peer.name != session.config().name);

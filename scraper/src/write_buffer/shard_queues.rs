@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn samples_stay_in_order_when_their_shard_is_split() {
         let before = ShardMap::even(vec![vec![NodeId(1)]]);
-        let mut state = cluster::ControlState::default();
+        let mut state = cluster::ControlState::newest();
         let commands = [
             cluster::ControlCommand::PlaceShards { map: before.clone() },
             cluster::ControlCommand::SplitShard {

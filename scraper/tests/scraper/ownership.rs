@@ -81,7 +81,6 @@ async fn targets_are_shared_and_handed_over_without_markers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scrape_that_was_missed_in_a_hand_over_is_made_up_for() {
     let cluster = ScraperCluster::start();
-    cluster.raise_level();
     cluster.set_earlier_scrape(TimestampMs::now().0 - 86_400_000);
     let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
     let config = job_with(&format!("static_configs: {}", pods(&target, 1))).replace("1s", "1d");
@@ -93,7 +92,6 @@ async fn a_scrape_that_was_missed_in_a_hand_over_is_made_up_for() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scraper_is_behind_until_its_backlog_is_stored() {
     let cluster = ScraperCluster::start();
-    cluster.raise_level();
     let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
     let running =
         cluster.scraper("scraper-0", &job_with(&format!("static_configs: {}", pods(&target, 1)))).await;
@@ -110,7 +108,6 @@ async fn a_scraper_is_behind_until_its_backlog_is_stored() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scraper_lets_go_of_its_former_targets_once_their_scrapes_are_stored() {
     let cluster = ScraperCluster::start();
-    cluster.raise_level();
     let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
     let config = job_with(&format!("static_configs: {}", pods(&target, TARGETS)));
     let first = cluster.scraper("scraper-0", &config).await;
@@ -137,13 +134,14 @@ async fn a_scraper_that_stops_stores_its_finished_scrapes() {
     assert!(drops.all(|line| line.ends_with(" 0")), "{metrics}");
 }
 
-/// The first scraper may hear of the second one later than the second does; both would scrape what is due in between. Below the cluster level
-/// at which it confirms that, the second one waits.
+/// The first scraper may hear of the second one later than the second does; both would scrape what is due in between. If it cannot
+/// confirm that, the second one waits.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scraper_that_joins_gives_the_others_time_to_hear_of_it() {
     let cluster = ScraperCluster::start();
     let (_all, config) = targets().await;
     let first = cluster.scraper("scraper-0", &config).await;
+    cluster.cut_off(&first);
     let joined_ms = TimestampMs::now();
     let second = cluster.scraper("scraper-1", &config).await;
     let (_, seen) = owners_settle(&cluster, &BTreeSet::from([first.node, second.node])).await;
@@ -159,7 +157,6 @@ async fn scrape_through_a_lapse(
     meanwhile: impl FnOnce(&ScraperCluster, &RunningScraper),
 ) -> (Vec<f64>, String) {
     let cluster = ScraperCluster::with_lease(1, Duration::from_secs(2));
-    cluster.raise_level();
     let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
     let jobs = jobs(&job_with(&format!("static_configs: {}", pods(&target, 1))));
     let config = ScraperConfig { waiting_samples_max, ..ScraperConfig::new(jobs) };
@@ -207,7 +204,6 @@ async fn scrapes_of_a_lapsed_membership_are_held_within_the_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn targets_are_scraped_from_their_zone_and_from_others_once_it_has_no_scraper() {
     let cluster = ScraperCluster::start();
-    cluster.raise_level();
     let (all, _) = targets().await;
     let zones = ["a", "b", "c"];
     let mut groups = Vec::new();
@@ -273,7 +269,6 @@ async fn until_shared(cluster: &ScraperCluster, first: &RunningScraper, second: 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scraper_whose_discovery_fails_takes_no_target_and_is_not_ready() {
     let cluster = ScraperCluster::start();
-    cluster.raise_level();
     let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
     let found = TargetPage::new("application/json", &pods(&target, TARGETS));
     let working = HttpTarget::start(found.clone()).await;
@@ -299,7 +294,6 @@ async fn a_scraper_whose_discovery_fails_takes_no_target_and_is_not_ready() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_edit_that_only_one_scraper_has_loaded_moves_no_target() {
     let cluster = ScraperCluster::start();
-    cluster.raise_level();
     let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
     let groups = format!("static_configs: {}", pods(&target, TARGETS));
     let first = cluster.scraper("scraper-0", &job_with(&groups)).await;
@@ -315,7 +309,6 @@ async fn an_edit_that_only_one_scraper_has_loaded_moves_no_target() {
 #[tokio::test(flavor = "multi_thread")]
 async fn targets_that_their_owner_does_not_know_are_reported() {
     let cluster = ScraperCluster::start();
-    cluster.raise_level();
     let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
     let all = job_with(&format!("static_configs: {}", pods(&target, TARGETS)));
     let config =
@@ -337,7 +330,6 @@ async fn targets_that_their_owner_does_not_know_are_reported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scraper_that_lost_its_membership_goes_on_with_the_series_that_it_knew() {
     let cluster = ScraperCluster::with_lease(1, Duration::from_secs(5));
-    cluster.raise_level();
     let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
     let running =
         cluster.scraper("scraper-0", &job_with(&format!("static_configs: {}", pods(&target, 1)))).await;

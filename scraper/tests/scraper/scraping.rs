@@ -86,19 +86,6 @@ async fn samples_labels_reports_and_metadata() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_cluster_is_not_scraped_before_it_has_its_level() {
-    let cluster = ScraperCluster::without_shards(tests::control::LONG_LEASE);
-    let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
-    let running = cluster.scraper("scraper-0", &job("node", &target, "")).await;
-    let is_waiting =
-        || running.context.ready().is_err_and(|reasons| reasons.concat().contains("bootstrapped"));
-    until("the scraper to wait, or to scrape", async || is_waiting() || target.requests() > 0).await;
-    assert_eq!(target.requests(), 0);
-    cluster.raise_level();
-    until("a scrape", async || target.requests() > 0).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn relabeling_is_shown_step_by_step() {
     let cluster = ScraperCluster::start();
     let target = HttpTarget::start(TargetPage::text("")).await;
@@ -271,7 +258,6 @@ async fn a_removed_target_ends_all_its_series() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_markers_of_a_removed_target_have_the_time_of_its_next_scrape() {
     let cluster = ScraperCluster::with_shards(1);
-    cluster.raise_level();
     let target = HttpTarget::start(TargetPage::text("m 1\n")).await;
     let running = cluster.scraper("scraper-0", "").await;
     let mut phases_ms = Vec::new();

@@ -88,19 +88,15 @@ pub struct Intake {
     relabel_rules: Mutex<Arc<[RelabelRule]>>,
     sources: Arc<Mutex<SeriesSources>>,
     tenants: FollowedTenants,
-    /// Returns whether the cluster's level allows marks of owners.
-    marks_owners: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Intake {
-    /// Creates an intake that writes to an appender. `marks_owners` says whether the appender accepts the marks of
-    /// [`batch::owners`].
+    /// Creates an intake that writes to an appender.
     pub fn new(
         appender: Arc<dyn Appender>,
         pairs: Arc<dyn HaPairs>,
         observer: Arc<dyn PushObserver>,
         tenants: FollowedTenants,
-        marks_owners: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Arc<Self> {
         let slots = Semaphore::new(REQUESTS_MAX);
         Arc::new(Self {
@@ -112,7 +108,6 @@ impl Intake {
             relabel_rules: Mutex::default(),
             sources: Arc::default(),
             tenants,
-            marks_owners: Box::new(marks_owners),
         })
     }
 
@@ -193,7 +188,7 @@ impl Intake {
             // Not 429, on which Prometheus drops the samples.
             return Err(StorageError::new(ErrorKind::Unavailable, message));
         }
-        if caller.tenant().is_some() && (self.marks_owners)() {
+        if caller.tenant().is_some() {
             ownership::mark_owner(caller, &mut request);
         }
         let mut outcome = match ha_drops.refusals.first() {

@@ -19,7 +19,7 @@ use prost::Message as _;
 use proto::connect::MESSAGE_BYTES_MAX;
 use request_body::{Compression, read_body, request_memory};
 use route_table::{Access, Endpoint, RouteTable, post};
-use storage::{RequestMemory, SeriesWrite, StorageError};
+use storage::{RequestMemory, StorageError};
 
 use crate::body_error;
 use crate::intake::{
@@ -46,7 +46,6 @@ type DecodeRequest =
 pub struct OtlpReceiver {
     intake: Arc<Intake>,
     rules: Arc<OtlpConfig>,
-    stores_deltas: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// `google.rpc.Status`: what went wrong.
@@ -67,13 +66,9 @@ enum Form {
 }
 
 impl OtlpReceiver {
-    /// Creates a receiver that names series by these rules. `stores_deltas` says whether the cluster's level allows deltas now.
-    pub fn new(
-        intake: Arc<Intake>,
-        rules: OtlpConfig,
-        stores_deltas: impl Fn() -> bool + Send + Sync + 'static,
-    ) -> Self {
-        Self { intake, rules: Arc::new(rules), stores_deltas: Arc::new(stores_deltas) }
+    /// Creates a receiver that names series by these rules.
+    pub fn new(intake: Arc<Intake>, rules: OtlpConfig) -> Self {
+        Self { intake, rules: Arc::new(rules) }
     }
 
     /// Returns the routes.
@@ -118,10 +113,7 @@ impl OtlpReceiver {
         let mut translated = translated.map_err(|error| self.intake.refuse(Protocol::Otlp, &error))?;
         let invalid =
             |example| PushRefusal { reason: RefusalReason::Invalid, samples: translated.rejected, example };
-        let mut left_out = Vec::from_iter(translated.reason.take().map(invalid));
-        if !(self.stores_deltas)() {
-            left_out.extend(take_deltas(&mut translated.request.series));
-        }
+        let left_out = Vec::from_iter(translated.reason.take().map(invalid));
         let outcome = self.intake.push(Protocol::Otlp, caller, translated.request, left_out).await;
         let partial_success = match &outcome.verdict {
             PushVerdict::Stored | PushVerdict::PassedOver(_) => None,
@@ -134,18 +126,6 @@ impl OtlpReceiver {
         };
         Ok(ExportMetricsServiceResponse { partial_success })
     }
-}
-
-/// Takes the series with deltas out of a request, and describes them.
-fn take_deltas(series: &mut Vec<SeriesWrite>) -> Option<PushRefusal> {
-    let deltas: Vec<SeriesWrite> = series.extract_if(.., |one| one.is_delta).collect();
-    let example = format!(
-        "deltas, such as those of {}, are stored from cluster level 4 on: finish the upgrade (norn admin level), \
-         or set OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative",
-        deltas.first()?.labels.decode().unwrap_or_default()
-    );
-    let samples = deltas.iter().map(|one| (one.samples.len() + one.histograms.len()) as u64).sum();
-    Some(PushRefusal { reason: RefusalReason::DeltaTemporality, samples, example })
 }
 
 async fn export(State(receiver): State<OtlpReceiver>, request: Request) -> Response {

@@ -94,11 +94,10 @@ impl PushedGroups for OneGroup {
     }
 }
 
-/// Returns all routes over an appender, of a cluster that cannot store deltas yet.
+/// Returns all routes over an appender.
 fn routes(kept: &Arc<Kept>, groups: &Arc<OneGroup>) -> axum::Router {
-    let intake =
-        Intake::new(Arc::clone(kept) as Arc<dyn Appender>, Arc::new(OnlyA), Arc::new(Silent), None, || true);
-    let otlp = OtlpReceiver::new(Arc::clone(&intake), config::OtlpConfig::default(), || false);
+    let intake = Intake::new(Arc::clone(kept) as Arc<dyn Appender>, Arc::new(OnlyA), Arc::new(Silent), None);
+    let otlp = OtlpReceiver::new(Arc::clone(&intake), config::OtlpConfig::default());
     crate::push_routes(&intake, &otlp, Arc::clone(groups) as Arc<dyn PushedGroups>).into_router()
 }
 
@@ -358,15 +357,8 @@ async fn metrics_of_opentelemetry_come_as_json_too() {
         (expected, &[(TimestampMs(7), 3.0)][..], &[(TimestampMs(7), TimestampMs(2))][..])
     );
     let (status, _, text) = ask(router.clone(), "POST", path, json, body(1).into()).await;
-    let reason = concat!(
-        r#"deltas, such as those of orders_total{job=\"shop\", pay_by=\"card\"}, are stored from cluster level 4 on: "#,
-        "finish the upgrade (norn admin level), or set OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative"
-    );
-    assert_eq!(status, 200);
-    assert_eq!(
-        text,
-        format!(r#"{{"partialSuccess":{{"errorMessage":"{reason}","rejectedDataPoints":"1"}}}}"#)
-    );
+    assert_eq!((status, text.as_str()), (200, "{}"));
+    assert!(kept.requests.lock().expect("no panic").remove(0).series[0].is_delta);
     let (status, _, text) = ask(router.clone(), "POST", path, &[], Vec::new()).await;
     assert_eq!(status, 415);
     assert_eq!(text, "unsupported content type: , supported: [application/json, application/x-protobuf]\n");

@@ -1,7 +1,7 @@
 //! Decides which receivers have a queue. Pure.
 //!
-//! A receiver with `from_storage` has one until all shards send to it: the ingesters may load the file later than this process,
-//! or the cluster's level may be too low. The queue then sends what it has, and ends.
+//! A receiver with `from_storage` has one until all shards send to it: the ingesters may load the file later than this process.
+//! The queue then sends what it has, and ends.
 
 use std::collections::BTreeMap;
 

@@ -118,7 +118,7 @@ pub(crate) fn borders(state: &ControlState) -> &[LabelBorder] {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{ClusterLevel, ClusterSettings, EarlierLabels};
+    use cluster::{ClusterSettings, EarlierLabels};
 
     use super::*;
     use crate::handle::{SeriesHandle, WideValue};
@@ -133,8 +133,7 @@ mod tests {
             out_of_order_window_ms: 50,
             ..ClusterSettings::default()
         };
-        let mut state = ControlState::default();
-        state.level = ClusterLevel::LABEL_BORDERS;
+        let mut state = ControlState::newest();
         state.settings = Some(Arc::new(settings));
         let mut data = AppendData::default();
         for value in ["eu", "us"] {

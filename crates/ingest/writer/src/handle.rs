@@ -268,7 +268,7 @@ pub struct WideValue {
     pub is_delta: bool,
     /// Whether the float is known not to count up from its start.
     pub is_gauge: bool,
-    /// That of a delta; `None` below cluster level 9.
+    /// Tells a delta from its retry; `None` for other samples.
     pub origin: Option<batch::DeltaOrigin>,
 }
 

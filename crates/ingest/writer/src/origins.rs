@@ -4,15 +4,14 @@
 //! and form, and if the shard's log has seen every delta that could be the same one.
 
 use batch::DeltaOrigin;
-use cluster::{ClusterLevel, ControlState};
+use cluster::ControlState;
 use model::TimestampMs;
 
 use crate::forms::borders;
 use crate::handle::HandleSample;
 
-/// Gives each delta an origin that says whether it is movable. Below cluster level 9, it takes the origins away.
+/// Gives each delta an origin that says whether it is movable.
 pub(crate) fn complete_origins(samples: &mut [HandleSample], state: &ControlState) {
-    let has_origins = state.level >= ClusterLevel::DELTA_ORIGINS;
     let router = state.shard_map.router();
     for HandleSample { series, time_ms, wide, .. } in samples {
         let Some(wide) = wide.as_mut().filter(|wide| wide.is_delta) else { continue };
@@ -26,7 +25,7 @@ pub(crate) fn complete_origins(samples: &mut [HandleSample], state: &ControlStat
         let seed = state.recovery.as_ref().and_then(|recovery| recovery.shards.get(&shard?));
         let is_from_lost_log = seed.is_some_and(|seed| time_ms < seed.published_until_ms);
         let is_movable = !(changes_shard || changes_form || is_from_lost_log);
-        wide.origin = has_origins.then_some(DeltaOrigin { is_movable, ..wide.origin.unwrap_or_default() });
+        wide.origin = Some(DeltaOrigin { is_movable, ..wide.origin.unwrap_or_default() });
     }
 }
 
@@ -41,19 +40,13 @@ mod tests {
     use crate::handle::{SeriesHandle, WideValue};
 
     #[test]
-    fn a_delta_has_an_origin_from_its_level_on_and_stays_in_the_form_of_its_time() {
+    fn a_delta_keeps_its_origin_and_stays_in_the_form_of_its_time() {
         let label = ("cluster".to_owned(), "eu".to_owned());
         let borders = vec![LabelBorder { label, from_ms: TimestampMs(100) }];
         let earlier_labels = Some(EarlierLabels { original: [].into(), former: Vec::new(), borders });
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         state.settings = Some(Arc::new(ClusterSettings { earlier_labels, ..ClusterSettings::default() }));
-        for (level, cluster, time_ms, expected) in [
-            (8, "us", 99, None),
-            (9, "us", 99, Some(true)),
-            (9, "eu", 99, Some(false)),
-            (9, "eu", 100, Some(true)),
-        ] {
-            state.level = ClusterLevel(level);
+        for (cluster, time_ms, is_movable) in [("us", 99, true), ("eu", 99, false), ("eu", 100, true)] {
             let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", "m"), ("cluster", cluster)]));
             let origin = Some(DeltaOrigin { hash: 7, is_movable: false });
             let wide = Some(Box::new(WideValue { is_delta: true, origin, ..WideValue::default() }));
@@ -61,11 +54,7 @@ mod tests {
                 [HandleSample { wide, ..HandleSample::float(series, TimestampMs(time_ms), 1.0) }];
             complete_origins(&mut samples, &state);
             let found = samples[0].wide.as_ref().and_then(|wide| wide.origin);
-            assert_eq!(
-                found,
-                expected.map(|is_movable| DeltaOrigin { hash: 7, is_movable }),
-                "{cluster} at {time_ms}"
-            );
+            assert_eq!(found, Some(DeltaOrigin { hash: 7, is_movable }), "{cluster} at {time_ms}");
         }
     }
 }

@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use cluster::{ClusterLevel, ControlState};
 use model::TimestampMs;
 
 /// Time for a successor in another process to learn of the change, and for its samples to reach the shards.
@@ -16,18 +15,9 @@ const SUCCESSOR_LAG_MS: i64 = 2_000;
 const DELAY_MS_MAX: i64 = 300_000;
 
 /// Returns how long to wait before writing markers, if a successor has its first sample by `successor_ms` and may be an interval late.
-/// Returns `None` if the shards would not skip the markers, so that they must be written at once.
-pub fn marker_delay(
-    state: &ControlState,
-    successor_ms: TimestampMs,
-    interval_ms: i64,
-    now_ms: TimestampMs,
-) -> Option<Duration> {
-    if state.level < ClusterLevel::STRICT_APPENDS {
-        return None;
-    }
+pub fn marker_delay(successor_ms: TimestampMs, interval_ms: i64, now_ms: TimestampMs) -> Duration {
     let due_ms = successor_ms.saturating_add(interval_ms).saturating_add(interval_ms / 10 + SUCCESSOR_LAG_MS);
-    Some(Duration::from_millis(due_ms.ms_since(now_ms).clamp(0, DELAY_MS_MAX) as u64))
+    Duration::from_millis(due_ms.ms_since(now_ms).clamp(0, DELAY_MS_MAX) as u64)
 }
 
 #[cfg(test)]
@@ -35,16 +25,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn markers_wait_for_a_successor_where_shards_skip_them() {
-        let mut state = ControlState::default();
-        let delay_ms = |state: &ControlState, interval_ms, now_ms| {
-            marker_delay(state, TimestampMs(100_000), interval_ms, TimestampMs(now_ms))
-                .map(|delay| delay.as_millis())
+    fn markers_wait_for_a_successor_within_a_limit() {
+        let delay_ms = |interval_ms, now_ms| {
+            marker_delay(TimestampMs(100_000), interval_ms, TimestampMs(now_ms)).as_millis()
         };
-        assert_eq!(delay_ms(&state, 10_000, 95_000), None);
-        state.level = ClusterLevel::STRICT_APPENDS;
-        assert_eq!(delay_ms(&state, 10_000, 95_000), Some(18_000));
-        assert_eq!(delay_ms(&state, 10_000, 200_000), Some(0));
-        assert_eq!(delay_ms(&state, 3_600_000, 95_000), Some(300_000));
+        assert_eq!(delay_ms(10_000, 95_000), 18_000);
+        assert_eq!(delay_ms(10_000, 200_000), 0);
+        assert_eq!(delay_ms(3_600_000, 95_000), 300_000);
     }
 }

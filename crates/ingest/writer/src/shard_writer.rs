@@ -254,7 +254,7 @@ impl ShardWriter {
         let header = BatchHeader { shard, newest_shard, recoveries, origin };
         self.declare_moved(&session, header, &samples, deadline).await?;
         let begun_ms = session.state().shard_map.begun_ms(shard).unwrap_or(TimestampMs::MIN);
-        let zeros = self.config.adds_start_zeros.then(|| StartZeros::new(&session.state(), shard)).flatten();
+        let zeros = self.config.adds_start_zeros.then(|| StartZeros::new(&session.state(), shard));
         let mut total = AppendOutcome::default();
         for _ in 0..ENCODINGS_MAX {
             let (bytes, declared_series) =

@@ -1,7 +1,7 @@
 //! Chooses the samples that ask their shard for a zero at their start timestamp. The shard adds the zero only if the
 //! series has no sample at or after that time.
 
-use cluster::{ClusterLevel, ControlState};
+use cluster::ControlState;
 use model::histogram::CounterResetHint;
 use model::{ShardId, TimestampMs};
 
@@ -18,11 +18,9 @@ pub(crate) struct StartZeros {
 }
 
 impl StartZeros {
-    /// Returns `None` below cluster level 9.
-    pub(crate) fn new(state: &ControlState, shard: ShardId) -> Option<Self> {
+    pub(crate) fn new(state: &ControlState, shard: ShardId) -> Self {
         let forms_ms = borders(state).iter().map(|border| border.from_ms);
-        let borders_ms = forms_ms.chain(state.shard_map.begun_ms(shard)).collect();
-        (state.level >= ClusterLevel::START_ZEROS).then_some(Self { borders_ms })
+        Self { borders_ms: forms_ms.chain(state.shard_map.begun_ms(shard)).collect() }
     }
 
     /// Returns whether a sample that is no delta has counted up from zero since a recent start.
@@ -70,8 +68,5 @@ mod tests {
             };
             assert_eq!(zeros.applies_to(&sample), expected, "from {start_ms} at {time_ms}");
         }
-        let mut state = ControlState::default();
-        state.level = ClusterLevel(8);
-        assert!(StartZeros::new(&state, ShardId(1)).is_none());
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::{
-    ClusterLevel, ClusterSettings, ControlCommand, ControlResponse, ControlState, DiscoveredJobs, MemberRole,
-    ScrapeJobKey, TargetCounts, rendezvous,
+    ClusterSettings, ControlCommand, ControlResponse, ControlState, DiscoveredJobs, MemberRole, ScrapeJobKey,
+    TargetCounts, rendezvous,
 };
 use discovery::{FoundTargets, ScrapeConfig, TargetGroup};
 use model::LabelSet;
@@ -53,9 +53,8 @@ impl PodLists {
 
 /// Returns a cluster with a scraper in each of these zones, and the membership of the first.
 fn create_cluster(zones: &[&str]) -> (ControlState, LiveMembership) {
-    let mut state = ControlState::default();
+    let mut state = ControlState::newest();
     state.apply(ControlCommand::Establish { settings: ClusterSettings::default(), ingesters: Vec::new() });
-    state.level = ClusterLevel::NEWEST;
     let mut memberships = Vec::new();
     for (number, zone) in zones.iter().enumerate() {
         let response = state.apply(ControlCommand::Join {
@@ -93,7 +92,7 @@ fn generate_cluster(random: &mut RandomNumbers) -> (ControlState, LiveMembership
     (state, own)
 }
 
-/// Computes an owner as release 0.8.0 does. Scrapers of all releases must agree, so this function never changes.
+/// Computes an owner as the last release does. Scrapers that run side by side must agree, so a change needs a cluster level.
 fn compute_owner(state: &ControlState, job: &str, hash: u64, zone: &str) -> Option<NodeId> {
     let live: Vec<_> = state.live(MemberRole::Scraper).collect();
     let missing = |node| state.scrape_jobs.get(&node)?.missing_sources(ScrapeJobKey::from_name(job));
@@ -109,7 +108,7 @@ fn compute_owner(state: &ControlState, job: &str, hash: u64, zone: &str) -> Opti
 }
 
 #[test]
-fn every_target_has_the_owner_that_earlier_releases_compute() {
+fn every_target_has_the_owner_that_the_last_release_computes() {
     let mut random = RandomNumbers::new(choose_seed(1));
     let mut lists = PodLists::new();
     let mut owners = TargetOwners::default();

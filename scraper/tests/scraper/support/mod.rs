@@ -91,8 +91,8 @@ impl ScraperCluster {
         cluster
     }
 
-    /// Starts a cluster that has neither raised its level nor placed its shards.
-    pub(crate) fn without_shards(lease: Duration) -> Self {
+    /// Starts a cluster that has not placed its shards.
+    fn without_shards(lease: Duration) -> Self {
         let connector = Connector::default();
         let control = MemControl::new(&connector, lease).bootstrapped();
         let (records, recorded) = mpsc::unbounded_channel();
@@ -213,9 +213,9 @@ impl ScraperCluster {
         self.heartbeats_fail.store(fail, Ordering::SeqCst);
     }
 
-    /// Raises the cluster's level to the newest.
-    pub(crate) fn raise_level(&self) {
-        self.control.raise_level();
+    /// Lets all calls to a scraper fail.
+    pub(crate) fn cut_off(&self, running: &RunningScraper) {
+        self.connector.serve_in_process(&running.address, tonic::service::Routes::default());
     }
 
     /// Ends a membership as the control group does when its lease lapsed.

@@ -20,8 +20,6 @@ pub enum RefusalReason {
     OverLimit,
     /// The labels, the histogram or the OTLP point cannot be stored.
     Invalid,
-    /// OTLP points with delta temporality, below the cluster level that stores them.
-    DeltaTemporality,
     /// A whole request was refused. It counts as one sample, since its samples are not known.
     BadRequest,
     /// The series does not belong to a tenant of its sender.
@@ -38,14 +36,13 @@ pub enum RefusalReason {
 
 impl RefusalReason {
     /// All reasons.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 12] = [
         Self::OutOfOrder,
         Self::TooOld,
         Self::TooNew,
         Self::Conflicting,
         Self::OverLimit,
         Self::Invalid,
-        Self::DeltaTemporality,
         Self::BadRequest,
         Self::OtherTenant,
         Self::HaPairLimit,
@@ -63,7 +60,6 @@ impl RefusalReason {
             Self::Conflicting => "conflicting",
             Self::OverLimit => "over_limit",
             Self::Invalid => "invalid",
-            Self::DeltaTemporality => "delta_temporality",
             Self::BadRequest => "bad_request",
             Self::OtherTenant => "other_tenant",
             Self::HaPairLimit => "ha_pair_limit",

@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use cluster::{ClusterLevel, ControlState};
+use cluster::ControlState;
 use futures::future::{join_all, select_all};
 use model::TimestampMs;
 use parking_lot::Mutex;
@@ -32,8 +32,7 @@ const WAITING_PUSHES_MAX: usize = 64;
 
 /// Returns whether pushes may wait in a cluster. A later push can overtake one that waits, so shards must accept samples out of order.
 pub(super) fn may_wait(state: &ControlState) -> bool {
-    state.level >= ClusterLevel::JOINED_PUSHES
-        && state.settings.as_ref().is_some_and(|settings| settings.late_window_ms() > 0)
+    state.settings.as_ref().is_some_and(|settings| settings.late_window_ms() > 0)
 }
 
 /// Returns whether a part gains from waiting for others. A full one does not, and deltas must reach their shard in order.

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use batch::BatchBuilder;
 use bytes::Bytes;
-use cluster::{ClusterLevel, ControlState};
+use cluster::ControlState;
 use futures::future::try_join_all;
 use model::{ErrorKind, LabelSet, ShardId, TimestampMs};
 use session::omitted_labels;
-use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
+use storage::{AppendOutcome, StorageError};
 use tokio::time::Instant;
 
 use super::send::{BatchHeader, BatchResponse, SampleOrigin};
@@ -21,14 +21,12 @@ use crate::refusals::summarize;
 
 /// A shard's series are sent in batches of about this size, which fills a log entry.
 const RESERVATION_BYTES: usize = 1 << 20;
-/// No shard accepts a sample that is this far in the future.
-const DAY_MS: i64 = 86_400_000;
 
 impl ShardWriter {
     /// Adds series to the shards that own them at a time. [`AppendOutcome::over_limit`] counts those that a limit refused.
     ///
     /// # Errors
-    /// Fails like [`Appender::append`]; some series may have been added.
+    /// Fails like [`storage::Appender::append`]; some series may have been added.
     pub async fn reserve(
         &self,
         series: Vec<LabelSet>,
@@ -36,9 +34,6 @@ impl ShardWriter {
     ) -> Result<AppendOutcome, StorageError> {
         let session = self.session.try_known().map_err(|_| unplaced())?;
         let state = session.state();
-        if state.level < ClusterLevel::RESERVATIONS {
-            return self.append(future_samples(series, time_ms)).await;
-        }
         let deadline = Instant::now() + self.config.deadline;
         let newest = state.shard_map.newest();
         let recoveries = state.recoveries();
@@ -85,16 +80,6 @@ fn reservations(
     Ok(batches)
 }
 
-/// Returns what stands in for a reservation below level 5: a shard adds each series, and then refuses its sample as too new.
-fn future_samples(series: Vec<LabelSet>, time_ms: TimestampMs) -> WriteRequest {
-    let mut request = WriteRequest { series: Vec::new(), metadata: Vec::new() };
-    for labels in series {
-        let samples = vec![(time_ms.saturating_add(DAY_MS), 0.0)];
-        request.series.push(SeriesWrite { samples, ..SeriesWrite::new(labels) });
-    }
-    request
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -107,8 +92,7 @@ mod tests {
 
     #[test]
     fn each_series_is_reserved_once_in_its_shard_and_its_stored_form() {
-        let mut state = ControlState::default();
-        state.level = ClusterLevel::RESERVATIONS;
+        let mut state = ControlState::newest();
         let external_labels = [("cluster".to_owned(), "eu".to_owned())].into();
         state.settings = Some(Arc::new(ClusterSettings { external_labels, ..ClusterSettings::default() }));
         let mut sent = Vec::new();
@@ -132,11 +116,5 @@ mod tests {
         reserved.sort();
         stored.sort();
         assert!(reserved == stored);
-    }
-
-    #[test]
-    fn below_level_5_a_sample_of_the_next_day_reserves_a_series() {
-        let request = future_samples(vec![LabelSet::from_pairs([("__name__", "m")])], TimestampMs(7));
-        assert_eq!(request.series[0].samples, [(TimestampMs(86_400_007), 0.0)]);
     }
 }

@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use batch::{BatchBuilder, BatchOutcome};
 use bytes::Bytes;
-use cluster::ClusterLevel;
 use model::{ErrorKind, ErrorReason, ShardId};
 use parking_lot::Mutex;
 use proto::append::AppendError;
@@ -156,11 +155,10 @@ impl ShardWriter {
         // With these, the leader refuses a writer whose work has been given to another member.
         let membership = session.membership();
         let (node, epoch) = membership.map_or((0, 0), |membership| (membership.node.0, membership.epoch.0));
-        let level = packing_level(session, shard);
-        let may_bundle = level >= ClusterLevel::CALLS_BY_NODE && batch.len() <= BUNDLED_BYTES_MAX;
-        let is_packed = !may_bundle
-            && level >= ClusterLevel::PACKED_APPENDS
-            && batch::PACKED_BYTES.contains(&batch.len());
+        // Only a shard with several replicas spans zones, where bytes cost money.
+        let may_compress = has_replicas(session, shard);
+        let may_bundle = may_compress && batch.len() <= BUNDLED_BYTES_MAX;
+        let is_packed = may_compress && !may_bundle && batch::PACKED_BYTES.contains(&batch.len());
         let batch = if is_packed { batch::pack(&batch) } else { batch };
         let request = AppendRequest {
             // The stream numbers its requests.
@@ -253,11 +251,9 @@ impl ShardWriter {
     }
 }
 
-/// Returns the level whose compression a batch gets. Only a shard with replicas spans zones, where bytes cost money.
-fn packing_level(session: &KnownSession, shard: ShardId) -> ClusterLevel {
-    let state = session.state();
-    let has_replicas = state.shard_map.shards.get(&shard).is_some_and(|placed| placed.replicas.len() > 1);
-    if has_replicas { state.level } else { ClusterLevel::FIRST }
+/// Returns whether a shard has more than one replica.
+fn has_replicas(session: &KnownSession, shard: ShardId) -> bool {
+    session.state().shard_map.shards.get(&shard).is_some_and(|placed| placed.replicas.len() > 1)
 }
 
 /// Returns the addresses of a shard's replicas.
