@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use aws_config::Region;
 use aws_config::ecs::EcsCredentialsProvider;
 use aws_config::environment::EnvironmentVariableCredentialsProvider;
 use aws_config::imds::credentials::ImdsCredentialsProvider;
@@ -17,7 +18,6 @@ use aws_config::provider_config::ProviderConfig;
 use aws_config::retry::RetryConfig;
 use aws_config::sts::AssumeRoleProvider;
 use aws_config::web_identity_token::WebIdentityTokenCredentialsProvider;
-use aws_config::{Region, imds};
 use aws_credential_types::Credentials;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{self, ProvideCredentials as _, SharedCredentialsProvider};
@@ -121,7 +121,7 @@ impl AwsIdentity {
             SharedCredentialsProvider::new(
                 CredentialsProviderChain::first_try("default profile", profile("default"))
                     .or_else("ECS task", container.build())
-                    .or_else("instance", instance(config)?),
+                    .or_else("instance", ImdsCredentialsProvider::builder().configure(config).build()),
             )
         })
     }
@@ -158,17 +158,6 @@ fn read_keys(dir: &Path, key_id_at_start: Option<&str>) -> Result<Option<Credent
         return Err(invalid("the keys changed while they were read"));
     }
     Ok(Some(Credentials::new(key_id, secret_key, token, None, KEYS_DIR_VARIABLE)))
-}
-
-fn instance(config: &ProviderConfig) -> Result<ImdsCredentialsProvider, CredentialsError> {
-    let mut client = imds::Client::builder().configure(config);
-    // The SDK knows only the second name. Release 0.2.0 read the first.
-    if let Some(endpoint) = variable("AWS_METADATA_ENDPOINT")
-        && variable("AWS_EC2_METADATA_SERVICE_ENDPOINT").is_none()
-    {
-        client = client.endpoint(endpoint).map_err(CredentialsError::invalid_configuration)?;
-    }
-    Ok(ImdsCredentialsProvider::builder().configure(config).imds_client(client.build()).build())
 }
 
 /// Returns the region of the environment, else of a profile (by default that of `AWS_PROFILE`). Sends no request.

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::path::Path;
 
+use encoding_rs::{UTF_16BE, UTF_16LE};
+
 use crate::EncodingError;
 
 /// The largest file that is read.
@@ -55,16 +57,13 @@ fn with_line_feeds(text: String) -> String {
 ///
 /// No configuration begins with a NUL or has one behind its first letter, so the mark may be missing.
 fn decode_utf16(bytes: &[u8]) -> Option<Result<String, EncodingError>> {
-    let (from_pair, rest): (fn([u8; 2]) -> u16, _) = match bytes {
-        [0xff, 0xfe, rest @ ..] => (u16::from_le_bytes, rest),
-        [0xfe, 0xff, rest @ ..] => (u16::from_be_bytes, rest),
-        [1..=255, 0, 1..=255, 0, ..] => (u16::from_le_bytes, bytes),
-        [0, 1..=255, 0, 1..=255, ..] => (u16::from_be_bytes, bytes),
+    let encoding = match bytes {
+        [0xff, 0xfe, ..] | [1..=255, 0, 1..=255, 0, ..] => UTF_16LE,
+        [0xfe, 0xff, ..] | [0, 1..=255, 0, 1..=255, ..] => UTF_16BE,
         _ => return None,
     };
-    let (pairs, torn) = rest.as_chunks::<2>();
-    let text = char::decode_utf16(pairs.iter().copied().map(from_pair)).collect::<Result<String, _>>();
-    Some(text.ok().filter(|_| torn.is_empty()).ok_or(EncodingError::TornUtf16))
+    let (text, is_torn) = encoding.decode_with_bom_removal(bytes);
+    Some(if is_torn { Err(EncodingError::TornUtf16) } else { Ok(text.into_owned()) })
 }
 
 #[cfg(test)]

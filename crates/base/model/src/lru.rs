@@ -1,50 +1,40 @@
 //! A map with a weight limit that evicts the least recently used entries.
 
-use std::collections::{BTreeMap, HashMap};
-use std::hash::Hash;
+use std::hash::{Hash, RandomState};
+
+use hashlink::LinkedHashMap;
 
 #[derive(Debug)]
 struct LruSlot<V> {
     value: V,
     weight: u64,
-    /// Position in the order of use.
-    used: u64,
 }
 
 /// Values by key, each with a weight. The total weight stays within the limit, except for a single heavier entry.
 #[derive(Debug)]
 pub struct LruMap<K, V> {
-    slots: HashMap<K, LruSlot<V>>,
-    /// Keys by time of use, oldest first.
-    order: BTreeMap<u64, K>,
-    clock: u64,
+    /// In the order of use, oldest first. Users choose some keys, so the hasher is one that resists forged collisions.
+    slots: LinkedHashMap<K, LruSlot<V>, RandomState>,
     weight: u64,
     weight_max: u64,
 }
 
-impl<K: Clone + Eq + Hash, V> LruMap<K, V> {
+impl<K: Eq + Hash, V> LruMap<K, V> {
     /// Creates an empty map with a limit for its total weight.
     pub fn new(weight_max: u64) -> Self {
-        Self { slots: HashMap::new(), order: BTreeMap::new(), clock: 0, weight: 0, weight_max }
+        Self { slots: LinkedHashMap::default(), weight: 0, weight_max }
     }
 
     /// Returns a value and counts that as a use.
     pub fn get(&mut self, key: &K) -> Option<&V> {
-        let slot = self.slots.get_mut(key)?;
-        self.order.remove(&slot.used);
-        self.clock += 1;
-        slot.used = self.clock;
-        self.order.insert(self.clock, key.clone());
-        Some(&slot.value)
+        self.slots.to_back(key).map(|slot| &slot.value)
     }
 
     /// Adds or replaces a value; returns the evicted and replaced entries, oldest first. Never evicts the new entry.
     pub fn insert(&mut self, key: K, value: V, weight: u64) -> Vec<(K, V)> {
-        let mut gone: Vec<(K, V)> = self.remove(&key).map(|old| (key.clone(), old)).into_iter().collect();
-        self.clock += 1;
+        let mut gone = Vec::from_iter(self.remove_entry(&key));
         self.weight += weight;
-        self.order.insert(self.clock, key.clone());
-        self.slots.insert(key, LruSlot { value, weight, used: self.clock });
+        self.slots.insert(key, LruSlot { value, weight });
         self.shrink(self.weight_max, 1, &mut gone);
         gone
     }
@@ -66,21 +56,15 @@ impl<K: Clone + Eq + Hash, V> LruMap<K, V> {
 
     fn shrink(&mut self, weight_max: u64, keep_min: usize, gone: &mut Vec<(K, V)>) {
         while self.weight > weight_max && self.slots.len() > keep_min {
-            let Some((_, oldest)) = self.order.first_key_value() else { break };
-            let oldest = oldest.clone();
-            gone.extend(self.remove(&oldest).map(|value| (oldest, value)));
+            let Some((key, oldest)) = self.slots.pop_front() else { break };
+            self.weight -= oldest.weight;
+            gone.push((key, oldest.value));
         }
     }
 
     /// Adds entries that are older than all existing ones, newest first, while they fit; returns the keys of the
     /// others. Existing keys are not changed.
     pub fn insert_oldest(&mut self, newest_first: Vec<(K, V, u64)>) -> Vec<K> {
-        // Later uses count up; older entries get numbers below all others.
-        let mut used = self.order.first_key_value().map_or(self.clock + 1, |(used, _)| *used);
-        if used <= newest_first.len() as u64 {
-            self.shift(newest_first.len() as u64);
-            used += newest_first.len() as u64;
-        }
         let mut gone = Vec::new();
         for (key, value, weight) in newest_first {
             if self.slots.contains_key(&key) {
@@ -90,20 +74,10 @@ impl<K: Clone + Eq + Hash, V> LruMap<K, V> {
                 gone.push(key);
                 continue;
             }
-            used -= 1;
             self.weight += weight;
-            self.order.insert(used, key.clone());
-            self.slots.insert(key, LruSlot { value, weight, used });
+            self.slots.insert_front(key, LruSlot { value, weight });
         }
         gone
-    }
-
-    /// Shifts all numbers up, to make room for lower ones.
-    fn shift(&mut self, by: u64) {
-        self.clock += by;
-        self.slots.values_mut().for_each(|slot| slot.used += by);
-        self.order =
-            std::mem::take(&mut self.order).into_iter().map(|(used, key)| (used + by, key)).collect();
     }
 
     /// Returns whether a value exists, without counting that as a use.
@@ -113,10 +87,13 @@ impl<K: Clone + Eq + Hash, V> LruMap<K, V> {
 
     /// Removes and returns a value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        let slot = self.slots.remove(key)?;
-        self.order.remove(&slot.used);
+        self.remove_entry(key).map(|(_, value)| value)
+    }
+
+    fn remove_entry(&mut self, key: &K) -> Option<(K, V)> {
+        let (key, slot) = self.slots.remove_entry(key)?;
         self.weight -= slot.weight;
-        Some(slot.value)
+        Some((key, slot.value))
     }
 
     /// Returns the number of entries.

@@ -1,10 +1,10 @@
 //! `process_*` metrics with Prometheus's names, read from `/proc/self` at each scrape, and `norn_build_info`.
 //!
-//! A value that cannot be read is left out. Source: proc_pid_stat(5), proc_pid_status(5), proc_pid_limits(5).
+//! A value that cannot be read is left out. Source: proc_pid_stat(5), proc_pid_limits(5).
 
 use std::fmt;
-use std::fs;
 
+use procfs::process::{LimitValue, Process, Stat};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
@@ -12,9 +12,6 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 
 use crate::MetricsRegistry;
-
-/// The kernel's user-visible clock tick, fixed at 100 Hz on every Linux architecture that Rust's std supports.
-const TICKS_PER_SECOND: f64 = 100.0;
 
 pub(crate) fn register(metrics: &MetricsRegistry, role: &'static str) {
     let metadata = [
@@ -37,45 +34,39 @@ struct ProcessCollector;
 
 impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> Result<(), fmt::Error> {
-        let stat = fs::read_to_string("/proc/self/stat").ok();
-        let stat = stat.as_deref();
-        if let Some(seconds) = stat.and_then(cpu_seconds) {
+        let Ok(process) = Process::myself() else { return Ok(()) };
+        let stat = process.stat().ok();
+        let stat = stat.as_ref();
+        if let Some(seconds) = stat.map(|stat| ticks_to_seconds(stat.utime + stat.stime)) {
             let counter = ConstCounter::new(seconds);
             let help = "Total user and system CPU time spent in seconds";
             let metric =
                 encoder.encode_descriptor("process_cpu_seconds", help, None, counter.metric_type())?;
             counter.encode(metric)?;
         }
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
-        let boot = fs::read_to_string("/proc/stat").unwrap_or_default();
         let gauges = [
             (
                 "process_start_time_seconds",
                 "Start time of the process since the Unix epoch in seconds",
-                stat.and_then(|s| start_seconds(s, &boot)),
+                stat.and_then(start_seconds),
             ),
             (
                 "process_resident_memory_bytes",
                 "Resident memory size in bytes",
-                status_bytes(&status, "VmRSS:"),
+                stat.map(|stat| (stat.rss * procfs::page_size()) as f64),
             ),
             (
                 "process_virtual_memory_bytes",
                 "Virtual memory size in bytes",
-                status_bytes(&status, "VmSize:"),
+                stat.map(|stat| stat.vsize as f64),
             ),
-            ("process_threads", "Number of threads", status_number(&status, "Threads:")),
+            ("process_threads", "Number of threads", stat.map(|stat| stat.num_threads as f64)),
             (
                 "process_open_fds",
                 "Number of open file descriptors",
-                fs::read_dir("/proc/self/fd").ok().map(|dir| dir.count() as f64),
+                process.fd_count().ok().map(|count| count as f64),
             ),
-            (
-                "process_max_fds",
-                "Maximum number of open file descriptors",
-                status_number(&limits, "Max open files"),
-            ),
+            ("process_max_fds", "Maximum number of open file descriptors", open_files_max(&process)),
         ];
         for (name, help, value) in gauges {
             let Some(value) = value else { continue };
@@ -86,27 +77,19 @@ impl Collector for ProcessCollector {
     }
 }
 
-/// Returns field `number` of `/proc/self/stat` counted from 1, as proc(5) does. The second field is a name in parentheses
-/// that may hold anything, so counting begins behind it.
-fn stat_field(stat: &str, number: usize) -> Option<f64> {
-    stat.rsplit_once(") ")?.1.split_ascii_whitespace().nth(number - 3)?.parse().ok()
+fn ticks_to_seconds(ticks: u64) -> f64 {
+    ticks as f64 / procfs::ticks_per_second() as f64
 }
 
-fn cpu_seconds(stat: &str) -> Option<f64> {
-    Some((stat_field(stat, 14)? + stat_field(stat, 15)?) / TICKS_PER_SECOND)
+fn start_seconds(stat: &Stat) -> Option<f64> {
+    Some(procfs::boot_time_secs().ok()? as f64 + ticks_to_seconds(stat.starttime))
 }
 
-fn start_seconds(stat: &str, boot: &str) -> Option<f64> {
-    Some(status_number(boot, "btime")? + stat_field(stat, 22)? / TICKS_PER_SECOND)
-}
-
-fn status_number(text: &str, key: &str) -> Option<f64> {
-    let line = text.lines().find_map(|line| line.strip_prefix(key))?;
-    line.split_ascii_whitespace().next()?.parse().ok()
-}
-
-fn status_bytes(text: &str, key: &str) -> Option<f64> {
-    status_number(text, key).map(|kibibytes| kibibytes * 1024.0)
+fn open_files_max(process: &Process) -> Option<f64> {
+    match process.limits().ok()?.max_open_files.soft_limit {
+        LimitValue::Value(files) => Some(files as f64),
+        LimitValue::Unlimited => None,
+    }
 }
 
 #[cfg(test)]
@@ -114,13 +97,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_the_kernel_s_files() {
-        let stat = "42 (a) b) S 1 42 42 0 -1 4194560 9 0 0 0 250 50 0 0 20 0 8 0 12345 1000 20";
-        assert_eq!(cpu_seconds(stat), Some(3.0));
-        assert_eq!(start_seconds(stat, "cpu 1 2\nbtime 1000\n"), Some(1123.45));
-        assert_eq!(status_bytes("VmPeak:\t 9 kB\nVmRSS:\t   12 kB\n", "VmRSS:"), Some(12288.0));
-        assert_eq!(status_number("Max open files   1024   4096  files\n", "Max open files"), Some(1024.0));
-        assert_eq!(cpu_seconds("nonsense"), None);
+    fn the_start_is_in_seconds_since_the_unix_epoch() {
+        let started = start_seconds(&Process::myself().unwrap().stat().unwrap()).unwrap();
+        let age = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64() - started;
+        // The kernel gives the time of its boot in whole seconds.
+        assert!((-1.0..3600.0).contains(&age), "{age}");
     }
 
     #[test]
@@ -131,6 +112,8 @@ mod tests {
         for name in [
             "\nprocess_cpu_seconds_total ",
             "\nprocess_resident_memory_bytes ",
+            "\nprocess_virtual_memory_bytes ",
+            "\nprocess_threads ",
             "\nprocess_start_time_seconds ",
             "\nprocess_open_fds ",
             "\nprocess_max_fds ",
