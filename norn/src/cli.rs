@@ -77,7 +77,7 @@ pub(crate) struct CommandLine {
     pub(crate) ignored: IgnoredFlags,
 }
 
-/// Returns the parser. Each role accepts the flags of the others, as released versions did, but does not list them.
+/// Returns the parser. Each role accepts the flags of the others, but does not list them.
 fn parser() -> Command {
     RootCommand::command().mut_subcommands(|command| {
         let name = command.get_name().to_owned();

@@ -193,21 +193,6 @@ mod tests {
     }
 
     #[test]
-    fn links_to_pages_that_were_merged_still_work() {
-        for (page, anchor) in [
-            ("costs.md", "sizes"),
-            ("costs.md", "requests-to-the-bucket"),
-            ("operations/a-node-is-slow.md", "what-norn-does"),
-            ("operations/from-plain-manifests.md", "from-a-prometheus-with-plain-manifests"),
-            ("operations/replace-a-node.md", "the-same-name-an-empty-disk"),
-            ("operations/replace-a-node.md", "another-name-another-machine"),
-        ] {
-            let html = MANUAL.render(page, "../", WebPage::Served).expect(page);
-            assert!(html.contains(&format!("id=\"{anchor}\"")), "{page}#{anchor}");
-        }
-    }
-
-    #[test]
     fn every_runbook_is_served_with_all_its_links() {
         for (page, _) in PAGES.iter().filter(|(page, _)| page.starts_with("runbooks/")) {
             let html = MANUAL.render(page, "../", WebPage::Served).expect(page);

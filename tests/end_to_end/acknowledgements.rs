@@ -1,15 +1,12 @@
 //! An acknowledgement lasts as long as its alert, whatever process ends meanwhile, and the log names each change of a silence.
 
 use std::fs;
-use std::path::Path;
 
 use cluster::ClusterLevel;
 use serde_json::{Value, json};
 
 use crate::alertmanager_kills::notifying;
-use crate::harness::{
-    ApiClient, BinaryRelease, LocalCluster, NornProcess, WebhookInbox, free_ports, now_ms, series, until,
-};
+use crate::harness::{ApiClient, BinaryRelease, LocalCluster, WebhookInbox, now_ms, series, until};
 use crate::releases::{await_level, last_release, released_binary};
 use crate::stored::{start_with_flags, stored, unpack};
 

@@ -151,7 +151,7 @@ async fn an_ingester_that_stays_down_is_reported_and_its_return_still_helps() {
     for alarm in alarms {
         let runbook = alarm["annotations"]["runbook_url"].as_str().expect("a link");
         let page = reqwest::get(runbook).await.expect("a survivor serves it").text().await.expect("text");
-        assert!(page.starts_with("# NornRedundancyLost\n"), "{runbook}: {page}");
+        assert!(page.contains("<title>NornRedundancyLost"), "{runbook}: {page}");
     }
 
     cluster.start_again("ingester-1").await;

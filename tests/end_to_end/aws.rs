@@ -246,7 +246,7 @@ async fn the_authority_of_the_bucket_is_trusted_for_sts_too() {
 }
 
 #[tokio::test]
-async fn the_released_variable_names_the_metadata_service() {
+async fn a_variable_names_the_metadata_service() {
     const ROLES: &str = "/latest/meta-data/iam/security-credentials/";
     let dir = tempfile::tempdir().expect("a directory");
     let aws = SignedServer::start().await.expect("a free port");
@@ -263,8 +263,8 @@ async fn the_released_variable_names_the_metadata_service() {
     let nowhere = format!("[default]\nec2_metadata_service_endpoint = http://{}\n", aws.address());
     fs::write(dir.path().join("config"), nowhere).expect("a file");
     let mut command = isolated_norn(dir.path(), &format!("http://{}", aws.address()));
-    command.env_remove("AWS_EC2_METADATA_SERVICE_ENDPOINT").env_remove("AWS_EC2_METADATA_DISABLED");
-    command.envs([("AWS_METADATA_ENDPOINT", url.as_str()), ("AWS_CONFIG_FILE", "config")]);
+    command.env_remove("AWS_EC2_METADATA_DISABLED");
+    command.envs([("AWS_EC2_METADATA_SERVICE_ENDPOINT", url.as_str()), ("AWS_CONFIG_FILE", "config")]);
     let config = json!({"endpoint": aws.address(), "insecure": true});
     assert_eq!(key_of_listing(command, &aws, config).await, ACCESS_KEY);
 }

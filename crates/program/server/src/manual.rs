@@ -16,14 +16,6 @@ mod sections;
 /// The table of contents, in mdBook's format. It is also the front page.
 const CONTENTS: &str = "SUMMARY.md";
 
-/// The pages that earlier releases served, each with the page that now has its sections.
-const MERGED_PAGES: [(&str, &str); 4] = [
-    ("costs.md", "sizing.md"),
-    ("operations/a-node-is-slow.md", "operations/a-node-dies.md"),
-    ("operations/from-plain-manifests.md", "operations/from-prometheus.md"),
-    ("operations/replace-a-node.md", "operations/a-node-dies.md"),
-];
-
 /// The files of the manual, each after its path below `docs/`.
 #[derive(Clone, Copy, Debug)]
 pub struct Manual {
@@ -44,16 +36,10 @@ pub enum WebPage {
 
 impl Manual {
     fn find_page(self, page: &str) -> Option<&'static str> {
-        let page = present_path(page);
         self.pages.iter().find(|(path, _)| *path == page).map(|(_, markdown)| *markdown)
     }
 
     fn find_image(self, image: &str) -> Option<&'static [u8]> {
         self.images.iter().find(|(path, _)| *path == image).map(|(_, bytes)| *bytes)
     }
-}
-
-/// Returns the path that a page has in this release.
-fn present_path(page: &str) -> &str {
-    MERGED_PAGES.iter().find(|(former, _)| *former == page).map_or(page, |(_, present)| *present)
 }

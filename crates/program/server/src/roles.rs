@@ -8,6 +8,7 @@ mod compactor;
 mod gateway;
 mod handover;
 pub(crate) mod ingester;
+mod joining;
 mod querier;
 pub(crate) mod ruler;
 mod scraper;
@@ -393,15 +394,9 @@ impl RoleBuilder<'_> {
         session.count_alarms_in(&self.alarm_metrics);
         session.set_metrics(&self.session_metrics);
         let gate = self.context.gate(format!("membership of the {role}"));
-        let joining = session.clone();
-        let shutdown = self.context.shutdown();
-        self.context.spawn(format!("{role} joins"), async move {
-            tokio::select! {
-                _ = joining.wait_joined() => gate.open(),
-                () = shutdown.cancelled() => {}
-            }
-            Ok::<(), SessionError>(())
-        });
+        let joins =
+            joining::open_when_joined(gate, session.clone(), self.settings.mode, self.context.shutdown());
+        self.context.spawn(format!("{role} joins"), joins);
         let running = session.clone();
         let ready = self.roles_ready.clone();
         let shutdown = self.context.shutdown();
@@ -474,6 +469,7 @@ mod tests {
             ..ClusterSettings::default()
         };
         control.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
+        control.raise_level();
         let scraper = control.session(MemberRole::Scraper, "scraper").await;
         let config = SessionConfig { role: MemberRole::Ingester, ..scraper.config().clone() };
         let sessions = [ClusterSession::new(config, connector), Arc::clone(&scraper)];

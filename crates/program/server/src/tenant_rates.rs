@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::access::Tenants;
-use cluster::{ClusterLevel, ControlCommand, ControlState};
+use cluster::{ControlCommand, ControlState};
 use service::ServiceContext;
 use session::{ClusterSession, LiveMembership};
 use tokio::sync::watch;
@@ -51,7 +51,7 @@ async fn share(tenants: &watch::Receiver<Arc<Tenants>>, session: &Arc<ClusterSes
         let rates = largest(tenants.share_rates(measured.elapsed(), of_others));
         measured = Instant::now();
         let reported = state.tenant_rates.get(&node).cloned().unwrap_or_default();
-        if state.level < ClusterLevel::TENANT_RATES || !differ_much(&reported, &rates, &tenants) {
+        if !differ_much(&reported, &rates, &tenants) {
             continue;
         }
         let outcome = session.propose(&ControlCommand::ReportRates { node, epoch, rates }).await;

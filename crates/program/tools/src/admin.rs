@@ -51,8 +51,10 @@ pub(crate) fn run(flags: &AdminFlags) -> Result<(), FatalError> {
             AdminCommand::Resend(flags) => spans::resend(&admin, flags, out).await,
             AdminCommand::Skip(flags) => spans::skip(&admin, flags, out).await,
             AdminCommand::Acknowledge(flags) => spans::acknowledge(&admin, flags, out).await,
-            AdminCommand::HaPairs => tables::ha_pairs(&querier::ha_pairs(&admin.contact.state().await?))
-                .print(out, flags.cluster.output),
+            AdminCommand::HaPairs => {
+                tables::ha_pairs(&querier::ha_pairs(&admin.contact.state_at_any_level().await?))
+                    .print(out, flags.cluster.output)
+            }
             AdminCommand::Transfer(flags) => admin.transfer(flags, out).await,
             AdminCommand::Drain(flags) => drain::run(&admin, flags, out).await,
             AdminCommand::Replace(flags) => drain::replace(&admin, flags, out).await,
@@ -135,7 +137,7 @@ struct AdminClient<'a> {
 
 impl AdminClient<'_> {
     async fn status(&self) -> Result<ClusterStatus, EarlyStop> {
-        let state = self.contact.state().await?;
+        let state = self.contact.state_at_any_level().await?;
         Ok(querier::cluster_status(&state, &self.contact.connector).await)
     }
 
@@ -153,7 +155,7 @@ impl AdminClient<'_> {
 
     async fn level(&self, action: Option<LevelAction>, out: &mut dyn Write) -> Result<(), EarlyStop> {
         if let Some(action) = action {
-            let state = self.contact.state().await?;
+            let state = self.contact.state_at_any_level().await?;
             self.contact.hold_level(&state, action == LevelAction::Hold).await?;
         }
         self.show(out, tables::level).await

@@ -78,7 +78,7 @@ async fn import(flags: &ImportFlags) -> Result<(), FatalError> {
     let source = BlockSource::open(&flags.source)?;
     let work = ImportWork::plan(&state, list(&source, flags).await?, flags, target.kept_for(&state))?;
     work.print(&state.catalogue);
-    work.check(state.level, flags)?;
+    work.check(flags)?;
     target.check_bucket(&state).await?;
     let stored = StoredSamples::new(target.cluster.contact(), Arc::clone(&target.objects));
     let mut failed_units = 0;

@@ -4,7 +4,7 @@ use pulldown_cmark::html::push_html;
 use pulldown_cmark::{Event, Tag, TagEnd};
 
 use super::markdown::{parse, title};
-use super::{CONTENTS, Manual, WebPage, present_path};
+use super::{CONTENTS, Manual, WebPage};
 
 const TEMPLATE: &str = include_str!("page.html");
 const WEB_PAGE_LINK: &str = r#"<a id="web-page-link" href="{root}query">Web page</a>"#;
@@ -12,7 +12,6 @@ const WEB_PAGE_LINK: &str = r#"<a id="web-page-link" href="{root}query">Web page
 impl Manual {
     /// Returns a page as HTML. `root` leads from the page's URL to the server's.
     pub fn render(self, page: &str, root: &str, web_page: WebPage) -> Option<String> {
-        let page = present_path(page);
         let markdown = self.find_page(page)?;
         let web_page_link = match web_page {
             WebPage::Served => WEB_PAGE_LINK,

@@ -46,22 +46,8 @@ impl Manual {
     }
 }
 
-/// Answers a browser with HTML, and a program with Markdown, as earlier releases did.
-async fn serve_runbook(
-    State(served): State<Arc<ServedManual>>,
-    Path(file): Path<String>,
-    headers: HeaderMap,
-) -> Response {
-    let page = format!("runbooks/{file}");
-    let vary = [(header::VARY, "Accept")];
-    let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    if accepted.is_some_and(|types| types.contains("text/html")) {
-        return (vary, respond_with_page(&served, &page, "../")).into_response();
-    }
-    match served.manual.find_page(&page) {
-        Some(markdown) => (vary, markdown.replace("](../", "](../docs/")).into_response(),
-        None => NOT_FOUND.into_response(),
-    }
+async fn serve_runbook(State(served): State<Arc<ServedManual>>, Path(file): Path<String>) -> Response {
+    respond_with_page(&served, &format!("runbooks/{file}"), "../")
 }
 
 /// Leads from `/docs` and `/docs/` to the contents.

@@ -113,8 +113,8 @@ impl SettingsReport {
         loop {
             let state = states.borrow_and_update().clone();
             let keys = shared.list_unapplied();
-            if (&state.settings, state.level, &state.wanted_settings, &state.series_limits, &keys)
-                != (&seen.settings, seen.level, &seen.wanted_settings, &seen.series_limits, &seen_keys)
+            if (&state.settings, &state.wanted_settings, &state.series_limits, &keys)
+                != (&seen.settings, &seen.wanted_settings, &seen.series_limits, &seen_keys)
             {
                 self.update();
             }

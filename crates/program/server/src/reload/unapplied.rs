@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use api::UnappliedSetting;
-use cluster::{ClusterLevel, ClusterSettings, ControlState, MemberRole, SeriesLimits};
+use cluster::{ClusterSettings, ControlState, MemberRole, SeriesLimits};
 use config::{RedactedConfig, SETTING_EFFECTS, SettingEffect};
 use discovery::Config;
-use ingester::SettingsRequest;
 use model::labels::quote;
 use model::time::format_duration_ms;
 
@@ -19,12 +18,10 @@ const RESTART: &str = "restart";
 const BOOTSTRAP: &str = "bootstrap";
 /// No more than half of the members that read it have this value.
 pub(super) const AGREEMENT: &str = "agreement";
-/// The cluster level is too low.
-const LEVEL: &str = "level";
 /// It is read from the other one of two files.
 const OTHER_FILE: &str = "other_file";
 /// All values of [`UnappliedSetting::reason`].
-pub(super) const REASONS: [&str; 5] = [RESTART, BOOTSTRAP, AGREEMENT, LEVEL, OTHER_FILE];
+pub(super) const REASONS: [&str; 4] = [RESTART, BOOTSTRAP, AGREEMENT, OTHER_FILE];
 
 const LABELS_KEY: &str = "global.external_labels";
 const PROMETHEUS_WINDOW_KEY: &str = "storage.tsdb.out_of_order_time_window";
@@ -97,8 +94,7 @@ impl LoadedSettings {
                     add(key, BOOTSTRAP, format!("{has}, which was set at bootstrap and can only be raised"));
                 }
                 Some((_, SettingEffect::Cluster)) if self.asks_cluster(key, own.as_deref()) => {
-                    let (reason, remedy) = obstacle(key, state);
-                    add(key, reason, format!("{has}: {remedy}"));
+                    add(key, AGREEMENT, format!("{has}: {}", describe_remedy(key, state)));
                 }
                 _ => {}
             }
@@ -152,11 +148,7 @@ impl LoadedSettings {
             own: yaml_of_limits(&series_limits(self.current.norn.limits.as_ref())),
             in_force: yaml_of_limits(&state.series_limits),
         });
-        let keeps_window =
-            has_ignored_window(&self.current) && state.level < SettingsRequest::IGNORED_WINDOW_LEVEL;
-        let values =
-            values.into_iter().filter(move |value| !(keeps_window && value.key == PROMETHEUS_WINDOW_KEY));
-        values.chain(limits).filter(|value| value.own != value.in_force)
+        values.into_iter().chain(limits).filter(|value| value.own != value.in_force)
     }
 
     fn cluster_values(&self, settings: &ClusterSettings) -> Vec<ClusterValue> {
@@ -221,28 +213,17 @@ impl LoadedSettings {
     }
 }
 
-/// Returns why a changeable setting of the cluster has not changed, and the remedy.
-fn obstacle(key: &str, state: &ControlState) -> (&'static str, String) {
-    let needed = match key {
-        REPLICAS_KEY => ClusterLevel::CHANGEABLE_REPLICAS,
-        SeriesLimits::KEY => ClusterLevel::SERIES_LIMITS,
-        _ => ClusterLevel::CHANGEABLE_SETTINGS,
-    };
-    if state.level < needed {
-        return (LEVEL, format!("it can change from cluster level {needed} on, see norn admin level"));
+/// Describes what it takes to change a changeable setting of the cluster.
+fn describe_remedy(key: &str, state: &ControlState) -> String {
+    if key == SeriesLimits::KEY {
+        return describe_rule(MemberRole::Ingester);
     }
     let asking = state.wanted_settings.keys().filter_map(|node| state.members.get(node));
     let asking: Vec<&str> = asking.map(|member| member.name.as_str()).collect();
     let asking = if asking.is_empty() { "none".to_owned() } else { asking.join(", ") };
-    if key == SeriesLimits::KEY {
-        return (AGREEMENT, describe_rule(MemberRole::Ingester));
-    }
-    let rule = if state.level < ClusterLevel::SETTINGS_BY_MAJORITY {
-        "until the upgrade is finished, it changes when all running ingesters have loaded the same settings"
-    } else {
-        "it changes when more than half of the ingesters have loaded the same value"
-    };
-    (AGREEMENT, format!("{rule}; requesting a change: {asking}"))
+    format!(
+        "it changes when more than half of the ingesters have loaded the same value; requesting a change: {asking}"
+    )
 }
 
 /// Describes a setting that a member reports in its heartbeats, and of which the cluster has another value.
@@ -285,6 +266,7 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use cluster::ClusterLevel;
     use config::ValueSources;
 
     use super::*;
@@ -293,7 +275,7 @@ mod tests {
         Config::parse(text, ValueSources { base_dir: Path::new("/"), variable: &|_| None }).expect(text)
     }
 
-    fn cluster(level: u32) -> ControlState {
+    fn cluster() -> ControlState {
         let settings = ClusterSettings {
             name: "norn".to_owned(),
             uuid: String::new(),
@@ -309,10 +291,9 @@ mod tests {
             shards: 4,
             replicas: 3,
             exemplars_max: 100,
-            bootstrap_level: ClusterLevel::FIRST,
+            bootstrap_level: ClusterLevel::NEWEST,
         };
-        let mut state = ControlState::default();
-        state.level = ClusterLevel(level);
+        let mut state = ControlState::newest();
         state.settings = Some(Arc::new(settings));
         state
     }
@@ -331,12 +312,8 @@ mod tests {
         settings
     }
 
-    fn reasons(settings: &LoadedSettings, level: u32) -> Vec<(&'static str, &'static str)> {
-        settings
-            .unapplied(Some(&cluster(level)))
-            .iter()
-            .map(|setting| (setting.key, setting.reason))
-            .collect()
+    fn reasons(settings: &LoadedSettings) -> Vec<(&'static str, &'static str)> {
+        settings.unapplied(Some(&cluster())).iter().map(|setting| (setting.key, setting.reason)).collect()
     }
 
     #[test]
@@ -353,10 +330,10 @@ mod tests {
             let sources = ValueSources { base_dir: Path::new("/"), variable: &|_| None };
             let text = texts.iter().find(|text| Config::parse(text, sources).is_ok()).expect(key);
             let settings = reloaded(text, MemberRole::Ruler);
-            assert_eq!(reasons(&settings, ClusterLevel::NEWEST.0), [(*key, reason)]);
-            let redacted = reloaded(&settings.in_force(Some(&cluster(4))).yaml, MemberRole::Ingester);
+            assert_eq!(reasons(&settings), [(*key, reason)]);
+            let redacted = reloaded(&settings.in_force(Some(&cluster())).yaml, MemberRole::Ingester);
             assert_eq!(
-                reasons(&redacted, 4).iter().find(|(_, reason)| *reason != RESTART),
+                reasons(&redacted).iter().find(|(_, reason)| *reason != RESTART),
                 None,
                 "{key} is shown as in force"
             );
@@ -368,16 +345,14 @@ mod tests {
         let text =
             "{global: {external_labels: {cluster: eu}}, storage: {tsdb: {out_of_order_time_window: 10m}}}";
         let settings = reloaded(text, MemberRole::Ingester);
-        for (level, is_set, shown_ms, expected) in [
-            (9, false, 86_400_000, &[][..]),
-            (8, true, 1_800_000, &[]),
-            (9, true, 1_800_000, &[PROMETHEUS_WINDOW_KEY]),
-        ] {
-            let mut state = cluster(level);
+        for (is_set, shown_ms, expected) in
+            [(false, 86_400_000, &[][..]), (true, 1_800_000, &[PROMETHEUS_WINDOW_KEY])]
+        {
+            let mut state = cluster();
             Arc::make_mut(state.settings.as_mut().expect("settings")).out_of_order_is_set = is_set;
             let keys: Vec<&str> =
                 settings.unapplied(Some(&state)).iter().map(|setting| setting.key).collect();
-            assert_eq!(keys, expected, "level {level}");
+            assert_eq!(keys, expected, "the window is set: {is_set}");
             assert_eq!(
                 parse(&settings.in_force(Some(&state)).yaml).tsdb.out_of_order_window_ms,
                 Some(shown_ms)
@@ -386,15 +361,15 @@ mod tests {
     }
 
     #[test]
-    fn what_a_process_reports_depends_on_its_roles_and_the_level() {
+    fn what_a_process_reports_depends_on_its_roles() {
         let text = "global: {evaluation_interval: 7s}";
-        assert_eq!(reasons(&reloaded(text, MemberRole::Ruler), 3), []);
-        let expected = [("global.evaluation_interval", RESTART), ("global.external_labels", LEVEL)];
-        assert_eq!(reasons(&reloaded(text, MemberRole::Ingester), 3), expected);
-        assert_eq!(reasons(&reloaded("global: {external_labels: {a: b}}", MemberRole::Gateway), 4), []);
-        assert_eq!(reasons(&reloaded("", MemberRole::Ingester), 4), [], "it asks for no change");
+        assert_eq!(reasons(&reloaded(text, MemberRole::Ruler)), []);
+        let expected = [("global.evaluation_interval", RESTART), ("global.external_labels", AGREEMENT)];
+        assert_eq!(reasons(&reloaded(text, MemberRole::Ingester)), expected);
+        assert_eq!(reasons(&reloaded("global: {external_labels: {a: b}}", MemberRole::Gateway)), []);
+        assert_eq!(reasons(&reloaded("", MemberRole::Ingester)), [], "it asks for no change");
         let flagged =
             LoadedSettings { block_duration_flag_ms: Some(1000), ..reloaded("", MemberRole::Ruler) };
-        assert_eq!(reasons(&flagged, 4), [("norn.storage.block_duration", BOOTSTRAP)]);
+        assert_eq!(reasons(&flagged), [("norn.storage.block_duration", BOOTSTRAP)]);
     }
 }

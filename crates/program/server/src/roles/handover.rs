@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::ClusterStatus;
-use cluster::ClusterLevel;
 use remote_write_client::{RemoteReceivers, RemoteWriteError};
 use service::ServiceContext;
 use session::ClusterSession;
@@ -33,13 +32,8 @@ async fn follow_shards(
     let session = session.wait_joined().await;
     loop {
         if remotes.has_handovers() {
-            let state = session.state();
-            if state.level < ClusterLevel::SEND_POSITIONS {
-                remotes.advance_handovers(context, |_| Some(false))?;
-            } else {
-                let status = querier::cluster_status(&state, session.connector()).await;
-                remotes.advance_handovers(context, |name| is_served(&status, name))?;
-            }
+            let status = querier::cluster_status(&session.state(), session.connector()).await;
+            remotes.advance_handovers(context, |name| is_served(&status, name))?;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

@@ -154,7 +154,7 @@ fn cluster_settings(settings: &ProcessSettings) -> Result<ClusterSettings, Fatal
         replicas: settings.cluster.replicas,
         exemplars_max: settings.cluster.exemplars_max,
         bootstrap_level: cluster::ClusterLevel::NEWEST,
-        // A cluster is bootstrapped at level 0. The ingesters set this once it has level 4.
+        // The ingesters set this with their first report of the settings.
         out_of_order_is_set: false,
         earlier_labels: None,
     })

@@ -49,7 +49,7 @@ pub(super) fn guard_role(role: BuiltRole, session: &Arc<ClusterSession>) -> Buil
     }
 }
 
-/// Refuses the calls that `routes` do not serve yet. Callers would take "unimplemented" for the answer of an earlier release.
+/// Refuses the calls that `routes` do not serve yet. Callers would take "unimplemented" for a final answer.
 pub(super) fn refuse_other_calls(routes: Routes) -> Routes {
     Routes::from(routes.into_axum_router().fallback(async || refuse_call("this process is starting")))
 }
@@ -60,7 +60,9 @@ fn guard_calls(routes: Routes, session: &Arc<ClusterSession>) -> Routes {
 }
 
 async fn check_state(session: &Arc<ClusterSession>) -> Result<(), UnknownState> {
-    if session.known_state().is_err() && session.presumed_membership().is_some() {
+    if matches!(session.known_state(), Err(UnknownState::Missing(_)))
+        && session.presumed_membership().is_some()
+    {
         // After the timeout, the check below refuses.
         let _ = tokio::time::timeout(STATE_TIMEOUT, session.known()).await;
     }

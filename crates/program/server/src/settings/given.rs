@@ -50,7 +50,6 @@ impl GivenSettings {
             external_labels: self.has_labels.then(|| config.global.external_labels.clone()),
             forgets_former_labels: config.norn.cluster.forgets_former_labels,
             out_of_order_window_ms: self.has_window.then_some(window_ms),
-            has_ignored_window: has_ignored_window(config),
             replicas: config.norn.cluster.replicas.unwrap_or(cluster::settings::REPLICAS),
         }
     }

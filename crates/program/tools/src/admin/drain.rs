@@ -20,7 +20,7 @@ pub(super) async fn run(
     flags: &DrainNode,
     out: &mut dyn Write,
 ) -> Result<(), EarlyStop> {
-    let state = admin.contact.state().await?;
+    let state = admin.contact.state_at_any_level().await?;
     let member = ingester(&state, &flags.node.node)?;
     order_drain(admin, &state, member, !flags.undo).await?;
     if flags.undo {
@@ -30,13 +30,13 @@ pub(super) async fn run(
     wait_until_drained(admin, member, flags.timeout, out).await
 }
 
-/// Drains an ingester that is dead.
+/// Drains an ingester that is dead. This works at any cluster level, since a dead ingester keeps the level from rising.
 pub(super) async fn replace(
     admin: &AdminClient<'_>,
     flags: &NodeFlags,
     out: &mut dyn Write,
 ) -> Result<(), EarlyStop> {
-    let state = admin.contact.state().await?;
+    let state = admin.contact.state_at_any_level().await?;
     let member = ingester(&state, &flags.node)?;
     if member.live {
         let text = format!("{} is alive: use norn drain {} to move its replicas", member.name, member.name);
@@ -82,7 +82,7 @@ async fn wait_until_drained(
     let mut reported = None;
     let mut explain_at = Instant::now() + EXPLAIN_INTERVAL;
     loop {
-        let state = admin.contact.state().await?;
+        let state = admin.contact.state_at_any_level().await?;
         let votes = state.control.hosts().any(|node| node == member.node);
         let left = state.shard_map.replicas_on(member.node).count() + usize::from(votes);
         if reported != Some(left) {
@@ -160,7 +160,7 @@ mod tests {
             (Some(false), false, None),
             (None, false, Some("if it starts again, it joins as a new node")),
         ] {
-            let mut state = ControlState::default();
+            let mut state = ControlState::newest();
             state.members.extend(is_live.map(|live| (member.node, ClusterMember { live, ..member.clone() })));
             state.control.replicas.extend(has_replica.then_some(member.node));
             let next_step = describe_next_step(&state, &member);

@@ -2,10 +2,7 @@
 
 use std::io::Write;
 
-use cluster::{
-    ClusterLevel, ControlCommand, ControlState, ExpiryProgress, HistoryChange, RuleSamples,
-    SelectorRetention, SelectorRule,
-};
+use cluster::{ControlCommand, ExpiryProgress, HistoryChange, RuleSamples, SelectorRetention, SelectorRule};
 use model::TimestampMs;
 use serde_json::{Value, json};
 use server::fatal::FatalError;
@@ -22,7 +19,9 @@ pub(super) async fn run(
 ) -> Result<(), EarlyStop> {
     let state = admin.contact.state().await?;
     let Some(mut retention) = state.catalogue.selector_retention().cloned() else {
-        return Err(without_rules(&state).into());
+        let text =
+            "no retention rules are in force: set norn.storage.retention_rules and restart the compactors";
+        return Err(FatalError::failed(text).into());
     };
     let now_ms = TimestampMs::now();
     if flags.start_now {
@@ -36,15 +35,6 @@ pub(super) async fn run(
     }
     print_rules(&retention, &progress, out)?;
     print_notes(&retention, &progress, now_ms, out)
-}
-
-fn without_rules(state: &ControlState) -> FatalError {
-    let needed = ClusterLevel::SELECTOR_RETENTION;
-    let advice = match state.level < needed {
-        true => format!("they need cluster level {needed}, see norn admin level"),
-        false => "set norn.storage.retention_rules and restart the compactors".to_owned(),
-    };
-    FatalError::failed(format!("no retention rules are in force: {advice}"))
 }
 
 fn as_json(retention: &SelectorRetention, progress: &ExpiryProgress) -> Value {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use api::{ClusterStatus, ReceiverStatus};
-use cluster::{ClusterLevel, ControlState};
+use cluster::ControlState;
 use model::{ErrorKind, ShardId, TimestampMs};
 use proto::control::SpanRequest;
 use proto::control::sending_client::SendingClient;
@@ -30,15 +30,6 @@ enum SpanOrder {
     Resend,
     Skip,
     Acknowledge,
-}
-
-impl SpanOrder {
-    fn needs(self) -> ClusterLevel {
-        match self {
-            Self::Resend | Self::Skip => ClusterLevel::SEND_ORDERS,
-            Self::Acknowledge => ClusterLevel::SEPARATE_SKIPS,
-        }
-    }
 }
 
 /// The log index of an order, by the number of its shard.
@@ -173,14 +164,6 @@ async fn order_all_shards(
         return Err(FatalError::usage("--end is in the future: give a time that has passed").into());
     }
     let state = admin.contact.state().await?;
-    let needed = order.needs();
-    if state.level < needed {
-        let text = format!(
-            "this needs cluster level {needed}, and the cluster has {}: see norn admin level",
-            state.level
-        );
-        return Err(FatalError::failed(text).into());
-    }
     check_name(&admin.status().await?, &span.receiver)?;
     let mut indexes = OrderIndexes::new();
     for shard in state.shard_ids() {

@@ -30,7 +30,7 @@ pub(super) async fn run(
     flags: &VerifyReplicasFlags,
     out: &mut dyn Write,
 ) -> Result<(), EarlyStop> {
-    let state = admin.contact.state().await?;
+    let state = admin.contact.state_at_any_level().await?;
     let wanted = |shard: &ShardId| flags.shards.is_empty() || flags.shards.contains(&shard.0);
     let known: Vec<ShardId> = state.shard_ids().filter(wanted).collect();
     if let Some(missing) = flags.shards.iter().find(|shard| !known.contains(&ShardId(**shard))) {

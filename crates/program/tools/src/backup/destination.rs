@@ -177,9 +177,8 @@ mod tests {
         version: u64,
         origin: BackupOrigin,
     ) -> Result<u64, String> {
-        let mut state = ControlState::default();
+        let mut state = ControlState::newest();
         state.version = version;
-        state.level = ClusterLevel::NEWEST;
         let uuid = uuids[..1].to_owned();
         state.settings = Some(Arc::new(ClusterSettings { uuid, ..ClusterSettings::default() }));
         let lineage = uuids.chars().map(String::from).collect();

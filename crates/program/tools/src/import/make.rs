@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use block::{BlockFormat, ImportedSeries, MergedBlock, SplitLimits};
+use block::{ImportedSeries, MergedBlock, SplitLimits};
 use cluster::{ClusterSettings, ShardMap};
 use model::{BlockId, LabelSet, Samples};
 use selection::{ReplicaDedup, SeriesKind, chain, merge_replicas};
@@ -84,7 +84,6 @@ impl OpenUnit {
         part: &OutputPart,
         id: BlockId,
         settings: &ClusterSettings,
-        format: BlockFormat,
         mut on_read: impl FnMut(usize),
     ) -> Result<(Option<MergedBlock>, ImportOverlap), MakeError> {
         let mut overlap = ImportOverlap::default();
@@ -97,7 +96,7 @@ impl OpenUnit {
             }
         });
         let spec = part.spec(id, self.planned.unit.range, self.planned.resolution_ms, settings);
-        let built = block::build_imported(&spec, format, series, &tempfile::env::temp_dir())?;
+        let built = block::build_imported(&spec, series, &tempfile::env::temp_dir())?;
         Ok((Some(built).filter(|built| built.meta.samples > 0), overlap))
     }
 
@@ -209,11 +208,8 @@ mod tests {
         assert!(parts.len() > 3, "shards are cut");
         let mut found = BTreeMap::new();
         for (id, part) in (1..).zip(&parts) {
-            let built = unit
-                .build(part, BlockId(id), settings, BlockFormat::WithSummaries, drop)
-                .expect("undamaged")
-                .0
-                .expect("it has samples");
+            let built =
+                unit.build(part, BlockId(id), settings, drop).expect("undamaged").0.expect("it has samples");
             block::upload_merged(&*store, &built).await.expect("the name is free");
             let reader = Arc::new(ObjectStoreReader::new(Arc::clone(&store)));
             let block = BlockReader::open(reader, built.meta).await.expect("just written");

@@ -3,17 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use block::{BlockFormat, BlockSpec, SplitLimits};
-use cluster::{ClusterLevel, ClusterSettings, ShardMap};
+use block::{BlockSpec, SplitLimits};
+use cluster::{ClusterSettings, ShardMap};
 use model::{BlockId, BlockRange, LabelSet, ShardId, SortKey, SortRange, TimestampMs};
 
 /// The longest block of each level below the last, in block durations.
 const LEVEL_DURATIONS: [i64; 3] = [1, 4, 12];
-
-/// Returns the newest format of blocks that a cluster reads.
-pub(super) fn choose_format(level: ClusterLevel) -> BlockFormat {
-    if level >= ClusterLevel::BLOCK_SUMMARIES { BlockFormat::WithSummaries } else { BlockFormat::Original }
-}
 
 /// A series in one input: a foreign block, or the results of a backfill.
 pub(super) struct SeriesLocation {

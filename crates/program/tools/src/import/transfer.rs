@@ -198,13 +198,11 @@ impl<'a> UnitTransfer<'a> {
         let made = parts.into_iter().zip(ids).map(|(part, id)| {
             let unit = Arc::clone(&unit);
             let settings = settings.clone();
-            let format = super::outputs::choose_format(state.level);
             let progress = Arc::clone(&self.progress);
             let what = format!("at {}", time(planned.unit.range.start));
             let on_read = move |series: usize| progress.add(series as u64 * samples_per_series, &what);
             async move {
-                let (built, overlap) =
-                    blocking(move || unit.build(&part, id, &settings, format, on_read)).await?;
+                let (built, overlap) = blocking(move || unit.build(&part, id, &settings, on_read)).await?;
                 let Some(built) = built else { return Ok((None, overlap)) };
                 let uploaded = block::upload_merged(objects.as_ref(), &built).await;
                 uploaded.map_err(|error: BlockError| stop("uploading", &error))?;

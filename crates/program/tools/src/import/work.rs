@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{Catalogue, ClusterLevel, ControlState, ImportState, ImportUnit};
+use cluster::{Catalogue, ControlState, ImportState, ImportUnit};
 use model::{BlockRange, TimeRanges, TimestampMs};
 use server::fatal::FatalError;
 use tsdb::TsdbMeta;
@@ -194,21 +194,15 @@ impl ImportWork {
         warnings
     }
 
-    /// Checks that the cluster can take and keep what is to be imported.
+    /// Checks that the cluster will keep what is to be imported.
     ///
     /// # Errors
     /// One line with the remedy.
-    pub(super) fn check(&self, level: ClusterLevel, flags: &ImportFlags) -> Result<(), FatalError> {
+    pub(super) fn check(&self, flags: &ImportFlags) -> Result<(), FatalError> {
         if let Some(span) = span(self.with_verdict(RetentionVerdict::Expired)).filter(|_| !flags.skip_expired)
         {
             return Err(FatalError::usage(format!(
                 "{span}, retention would delete the samples at once: raise it first, or add --skip-expired"
-            )));
-        }
-        let needed = ClusterLevel::IMPORTED_INTERVALS;
-        if level < needed && (flags.again || self.open_units().any(|planned| planned.resolution_ms > 0)) {
-            return Err(FatalError::failed(format!(
-                "downsampled blocks and --again need cluster level {needed}, and the cluster is at {level}: finish its upgrade first"
             )));
         }
         Ok(())

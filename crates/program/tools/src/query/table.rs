@@ -16,7 +16,7 @@ pub(super) fn write(
 ) -> Result<bool, EarlyStop> {
     let failed = |error: TableError| FatalError::from_error(url, &error);
     let Some(stream) = ArrowStream::open(body).map_err(failed)? else {
-        let reason = "the server does not answer in Arrow, as Norn does from 0.4.0 on; use --output=csv";
+        let reason = "the server does not answer in Arrow; use --output=csv";
         return Err(FatalError::failed(format!("{url}: {reason}")).into());
     };
     for json in ["warnings", "infos"].into_iter().filter_map(|key| stream.metadata(key)) {

@@ -100,7 +100,7 @@ impl BlindReport {
             self.unknown.push(format!("{location}: it fails: {error}"));
         } else if rule["metricsChecked"].is_null() {
             self.unknown.push(format!(
-                "{location}: its metrics are not checked yet: raise --wait, or see its ruler's log. The check needs cluster level 8, and 0.7.0 in a hub"
+                "{location}: its metrics are not checked yet: raise --wait, or see its ruler's log"
             ));
         }
     }

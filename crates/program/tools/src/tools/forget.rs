@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use cluster::{ClusterLevel, ControlCommand, HistoryChange};
+use cluster::{ControlCommand, HistoryChange};
 use model::{BlockId, TimestampMs};
 use server::fatal::FatalError;
 
@@ -16,14 +16,6 @@ pub(super) async fn run(flags: &ForgetFlags, out: &mut dyn Write) -> Result<(), 
     let ids: Vec<BlockId> = ids.collect::<Result<_, _>>()?;
     let contact = ClusterContact::from_flags(&flags.cluster)?;
     let state = contact.state().await?;
-    if state.level < ClusterLevel::UNDO {
-        let text = format!(
-            "this needs cluster level {}, and the cluster has {}: see norn admin level",
-            ClusterLevel::UNDO,
-            state.level
-        );
-        return Err(FatalError::failed(text).into());
-    }
     let (change, done) = match flags.undo {
         true => (HistoryChange::UnforgetBlocks { ids: ids.clone() }, "is read again"),
         false => {

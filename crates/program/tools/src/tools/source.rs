@@ -71,7 +71,7 @@ impl BlockStore {
                     key_file: flags.key_file.clone(),
                     ..ClusterAddressFlags::default()
                 };
-                Some(ClusterContact::from_flags(&cluster)?.state().await?)
+                Some(ClusterContact::from_flags(&cluster)?.state_at_any_level().await?)
             }
         };
         if objects.is_none() && catalogue.is_none() {
@@ -88,7 +88,7 @@ impl BlockStore {
             .map(|store| block::open_store(&store))
             .transpose();
         let objects = objects.map_err(|error| FatalError::usage(format!("object store: {error}")))?;
-        let state = ClusterContact::from_flags(&ClusterAddressFlags::default())?.state().await?;
+        let state = ClusterContact::from_flags(&ClusterAddressFlags::default())?.state_at_any_level().await?;
         Ok(Self { objects, catalogue: Some(state) })
     }
 

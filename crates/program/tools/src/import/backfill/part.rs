@@ -19,7 +19,7 @@ use super::spool::{ResultSpool, SpooledResults};
 use crate::import::control::{ClaimResult, ImportSession};
 use crate::import::coverage::{STEP_MS_MAX, StoredCoverage};
 use crate::import::make::MakeError;
-use crate::import::outputs::{OutputDivider, OutputPart, choose_format};
+use crate::import::outputs::{OutputDivider, OutputPart};
 use crate::import::stop;
 use crate::import::stored::{StoredSamples, StoredScope};
 use crate::progress::Progress;
@@ -135,6 +135,6 @@ impl EvaluatedPart {
         });
         let settings = state.settings.as_ref().expect("only a bootstrapped cluster has members");
         let spec = output.spec(id, self.range, 0, settings);
-        block::build_imported(&spec, choose_format(state.level), series, &tempfile::env::temp_dir())
+        block::build_imported(&spec, series, &tempfile::env::temp_dir())
     }
 }

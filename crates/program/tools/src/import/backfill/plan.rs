@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterLevel, ControlState, DeleteId, ImportUnit};
+use cluster::{ControlState, DeleteId, ImportUnit};
 use model::{BlockRange, LabelSet, TimeRange, TimestampMs};
 use promql::ParserOptions;
 use proto::rules::GroupDefaults;
@@ -52,13 +52,6 @@ impl BackfillPlan {
         state: &ControlState,
         defaults: Result<GroupDefaults, &str>,
     ) -> Result<Self, FatalError> {
-        let needed = ClusterLevel::BACKFILL;
-        if state.level < needed {
-            return Err(FatalError::failed(format!(
-                "a backfill needs cluster level {needed}, and the cluster is at {}: finish its upgrade first",
-                state.level
-            )));
-        }
         let stages = load_stages(flags, target, state, defaults)?;
         let now_ms = TimestampMs::now();
         let span = BlockRange { start: flags.start_ms, end: flags.end_ms.unwrap_or(now_ms - RECENT_MS) };

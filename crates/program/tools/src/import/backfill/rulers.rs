@@ -25,7 +25,7 @@ pub(super) async fn ask_defaults(
     answers.dedup();
     match answers[..] {
         [defaults] => Ok(defaults),
-        [] => Err("no ruler of 0.6.0 or newer answers"),
+        [] => Err("no ruler answers"),
         _ => Err("the rulers have different settings"),
     }
 }
