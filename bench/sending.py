@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Pushes the same samples to vmagent and to a Norn with `from_storage`, which each send them to a Norn of their own.
+"""Pushes the same samples to vmagent and to a Norn, which each send them to a Norn of their own.
 
 It prints the time to send a backlog, the lag with a healthy link, and the processor time of a sample. Both senders must first
 receive the samples, so a Norn without a receiver is measured too: the difference is the cost of sending.
@@ -25,7 +25,7 @@ LIVE_INTERVAL_SECONDS = 7.3
 
 def start_sender(lab: Lab, args: argparse.Namespace, name: str, url: str) -> System:
     if name != "vmagent":
-        receivers = [{"name": "hub", "url": url, "from_storage": True}] if name == "norn" else []
+        receivers = [{"url": url}] if name == "norn" else []
         return standalone(lab, args.norn, name=name, config={**NO_SCRAPES, "remote_write": receivers})
     system = System(lab, name)
     address = lab.address()

@@ -70,6 +70,14 @@ REFUSED = [
     ({**BUCKET, "adminApi": {"enabled": True}}, "adminApi.webConfigSecret is missing"),
     ({**BUCKET, "web": {"roleSecrets": {"querier": "a"}}}, "needs web.configSecret"),
     ({**BUCKET, "web": {"roleSecrets": {"queriers": "a"}}}, "queriers"),
+    (
+        {
+            **BUCKET,
+            "prometheusConfig": {"remote_write": [{"url": "http://far", "proxy_from_environment": True}]},
+            "scraper": {"extraEnv": [{"name": "HTTPS_PROXY", "value": "http://proxy"}]},
+        },
+        "only scraper.extraEnv has HTTPS_PROXY",
+    ),
     ({"mode": "spoke"}, "remote_write is missing"),
     ({**SPOKE, "ruleFiles": {"a.yml": {"groups": []}}}, "ruleFiles has no effect in mode spoke"),
     ({**BUCKET, "mode": "hub"}, "objectStore has no effect in mode hub"),
@@ -287,22 +295,14 @@ def alertmanager_faults(values):
 
 def receiver_secret_faults() -> Iterator[str]:
     """Ingesters get the Secrets of the receivers that they send to, and no others."""
-    receivers = [
-        {
-            "name": name,
-            "url": "http://127.0.0.1:1",
-            "from_storage": name == "stored",
-            "bearer_token_file": f"/etc/norn/secrets/{name}/t",
-        }
-        for name in ("stored", "queued")
-    ]
-    everything = objects(render({**BUCKET, "secrets": ["stored", "queued"], "prometheusConfig": {"remote_write": receivers}}))
+    receivers = [{"url": "http://127.0.0.1:1", "bearer_token_file": "/etc/norn/secrets/far/t"}]
+    everything = objects(render({**BUCKET, "secrets": ["far", "target"], "prometheusConfig": {"remote_write": receivers}}))
     containers = [
         own for one in everything if one["kind"] == "StatefulSet" for own in one["spec"]["template"]["spec"]["containers"]
     ]
     paths = [mount["mountPath"] for one in containers if one["name"] == "ingester" for mount in one["volumeMounts"]]
-    if [path for path in paths if path.startswith("/etc/norn/secrets/")] != ["/etc/norn/secrets/stored"]:
-        yield f"an ingester that sends from storage mounts {paths}"
+    if [path for path in paths if path.startswith("/etc/norn/secrets/")] != ["/etc/norn/secrets/far"]:
+        yield f"an ingester with a receiver mounts {paths}"
 
 
 def retention_faults() -> Iterator[str]:

@@ -47,11 +47,25 @@ class Modes(unittest.TestCase):
             verbs = {verb for one in release.named("ClusterRole").values() for rule in one["rules"] for verb in rule["verbs"]}
             self.assertEqual(verbs, {"get", "list", "watch"} if discovers else set())
 
-    def test_a_spoke_has_no_volume_and_no_rules(self) -> None:
+    def test_a_spoke_has_a_claim_and_no_rules(self) -> None:
+        without = Release(SPOKE, {"standalone": {"persistentVolume": {"enabled": False}}})
+        self.assertIn("emptyDir", without.mounts("norn-standalone")["/data"])
+        self.assertFalse(without.named("PersistentVolumeClaim"))
         release = Release(SPOKE)
         self.assertIn("--agent", release.args("norn-standalone"))
-        self.assertIn("emptyDir", release.mounts("norn-standalone")["/data"])
+        claim = release.mounts("norn-standalone")["/data"]["persistentVolumeClaim"]["claimName"]
+        self.assertEqual(list(release.named("PersistentVolumeClaim")), [claim])
         self.assertNotIn("rule_selector", release.file("norn.yml")["norn"]["operator"])
+
+    def test_ingesters_get_the_files_of_receivers_that_scrapers_mount(self) -> None:
+        scraper = {
+            "extraVolumes": [{"name": name, "secret": {"secretName": name}} for name in ("far", "target")],
+            "extraVolumeMounts": [{"name": name, "mountPath": f"/etc/{name}"} for name in ("far", "target")],
+        }
+        receivers = {"remote_write": [{"url": "http://far", "bearer_token_file": "/etc/far/token"}]}
+        release = Release(BUCKET, {"separateRoles": True, "scraper": scraper, "prometheusConfig": receivers})
+        self.assertEqual(release.mounts("norn-ingester")["/etc/far"]["secret"], {"secretName": "far"})
+        self.assertNotIn("/etc/target", release.mounts("norn-ingester"))
 
     def test_whatever_a_spoke_can_send_to_pages_when_it_is_silent(self) -> None:
         for values, config in ((BUCKET, ("prometheus.yml", "norn-prometheus")), (preset("single"), ("norn.yml", "norn"))):

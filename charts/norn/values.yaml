@@ -130,7 +130,7 @@ ruleFiles: {}
 rulerApi:
   # -- Take rule groups from mimirtool, Alloy and `norn rules`. Without `access`, whoever may query may change them: docs/ruler-api.md
   enabled: false
-# -- Secrets of this namespace, each mounted at /etc/norn/secrets/NAME in scrapers, rulers and queriers; those that access.issuers name, in all roles; those of a remote_write with from_storage, in ingesters
+# -- Secrets of this namespace, each mounted at /etc/norn/secrets/NAME in scrapers, rulers and queriers; those that access.issuers name, in all roles; those of remote_write, in ingesters
 secrets: []
 
 # Which resources of prometheus-operator are read. As in its Prometheus resource: {} is all, null is none; no namespace selector
@@ -263,8 +263,8 @@ ruler:
     limits: {memory: 512Mi}
 # The one process of the modes single, spoke and readonly. It takes the keys of a role, except replicas.
 standalone:
-  # -- Modes single and readonly. With a bucket it also holds gateway.cacheSize
-  persistentVolume: {size: 20Gi, storageClass: ""}
+  # -- With a bucket it also holds gateway.cacheSize. A spoke may set enabled to false, and then loses its backlog with its pod
+  persistentVolume: {enabled: true, size: 20Gi, storageClass: ""}
   resources:
     requests: {cpu: 100m}
     limits: {memory: 1536Mi}

@@ -35,7 +35,12 @@ pub struct CompactorConfig {
     pub downsampling: DownsampleRules,
     /// The time in which each block is verified once; `None` for never.
     pub scrub_interval: Option<Duration>,
+    /// Set in an agent, whose blocks are only a backlog of remote write: they are not merged, and go once they are sent.
+    pub backlog: Option<IsBlockSent>,
 }
+
+/// Says whether every receiver of remote write is done with a block.
+pub type IsBlockSent = Arc<dyn Fn(&model::BlockMeta) -> bool + Send + Sync>;
 
 impl CompactorConfig {
     /// One hour: thirty times the default limit of a query's time.
@@ -64,6 +69,7 @@ impl CompactorConfig {
             split,
             downsampling,
             scrub_interval: None,
+            backlog: None,
         }
     }
 

@@ -57,6 +57,6 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use config::{CompactorConfig, check_retention};
+pub use config::{CompactorConfig, IsBlockSent, check_retention};
 pub use error::CompactorError;
 pub use role::Compactor;

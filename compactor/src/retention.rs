@@ -200,6 +200,7 @@ impl RetentionWorker {
         // A new cluster takes the retention of its first compactor.
         let may_set = majorities.has_retention || state.retention.is_none();
         self.retain(state, may_set.then_some(&self.config.retention), now_ms, fence).await?;
+        self.drop_sent(state, now_ms, fence).await?;
         let failure = self.collect(&state.catalogue, now_ms, fence).await?;
         alarm.report(failure.map(|error| service::chain(&error)));
         Ok(())
@@ -228,6 +229,25 @@ impl RetentionWorker {
         self.metrics.blocks_active.set(active as i64);
         self.metrics.blocks_tombstoned.set((catalogue.iter().count() - active) as i64);
         self.metrics.blocks_retired.set(catalogue.iter().filter(|entry| entry.is_retired).count() as i64);
+    }
+
+    /// Gives up the blocks of an agent that are sent. They are no history, so there is nothing to undo.
+    async fn drop_sent(
+        &self,
+        state: &ControlState,
+        now_ms: TimestampMs,
+        fence: &LeaseFence,
+    ) -> Result<(), CompactorError> {
+        let Some(is_sent) = &self.config.backlog else { return Ok(()) };
+        let stored =
+            state.catalogue.iter().filter(|entry| entry.state == BlockState::Active || entry.is_retired);
+        let sent: Vec<BlockId> =
+            stored.filter(|entry| is_sent(&entry.meta)).map(|entry| entry.meta.id).collect();
+        for command in plan::tombstones(&sent, "no receiver waits for it", now_ms, fence) {
+            self.commit("dropping sent blocks", &command).await?;
+            self.report(&command, state);
+        }
+        Ok(())
     }
 
     /// Commits what retention plans.

@@ -70,6 +70,9 @@ impl Compactor {
             metrics: self.metrics.clone(),
         };
         self.context.spawn("compactor retention", retention.run(self.context.shutdown()));
+        if self.config.backlog.is_some() {
+            return;
+        }
         let assessor = BlockAssessor { config: self.config.clone(), session: session.clone() };
         self.context.spawn("compactor assess", assessor.run(self.context.shutdown()));
         let repair = RepairWorker {

@@ -23,7 +23,7 @@ use proto::raft::raft_server::RaftServer;
 use proto::relay::RelayService;
 use proto::store::recent_samples_server::RecentSamplesServer;
 use proto::store::store_server::StoreServer;
-use remote_write_client::DirectClient;
+use remote_write_client::ReceiverClient;
 use route_table::RouteTable;
 use service::ServiceContext;
 use session::ClusterSession;
@@ -144,7 +144,7 @@ impl IngesterRole {
             store,
             limits: Arc::new(ArcSwap::from_pointee(config.limits.clone())),
             wanted: watch::Sender::new(None),
-            receivers: ConfiguredReceivers::default(),
+            receivers: ConfiguredReceivers::new(session.clone()),
             context: context.clone(),
             host: Arc::new(host),
             health: Arc::default(),
@@ -225,9 +225,23 @@ impl IngesterRole {
         self.limits.store(Arc::new(limits));
     }
 
-    /// Sets the receivers of remote write from storage. Until the first call, this node lets no shard forget a receiver.
-    pub fn set_receivers(&self, clients: Vec<DirectClient>) {
+    /// Sets the receivers of remote write. Until the first call, this node lets no shard forget a receiver.
+    pub fn set_receivers(&self, clients: Vec<ReceiverClient>) {
         self.receivers.set(clients);
+    }
+
+    /// Returns whether this ingester knows that no receiver of remote write waits for a sample of a block that a shard has cut.
+    pub fn has_sent(&self, block: &model::BlockMeta) -> bool {
+        self.shards.get(block.shard).is_some_and(|replica| {
+            // A replica that still replays its log does not know all samples of the block.
+            replica.group.applied_index() >= Some(block.cut_index)
+                && replica
+                    .positions()
+                    .borrow()
+                    .0
+                    .values()
+                    .all(|position| position.first_due_ms() >= block.range.end)
+        })
     }
 
     /// Reloads the labels that name HA pairs.

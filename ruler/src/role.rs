@@ -56,7 +56,7 @@ pub struct RuleSources {
 pub struct RulerAppenders {
     /// For the current evaluations.
     pub current: Arc<dyn Appender>,
-    /// For evaluations that are made up for. It should not pass them on by remote write: a Prometheus refuses a whole request for one late sample.
+    /// For evaluations that are made up for. Their samples are late.
     pub late: Arc<dyn Appender>,
 }
 
@@ -133,7 +133,11 @@ impl RulerRole {
 
     /// Returns the service that reports the rules to queriers.
     pub fn grpc_routes(&self) -> Option<Routes> {
-        let service = RulesService { groups: Arc::clone(&self.groups), senders: Arc::clone(&self.senders) };
+        let service = RulesService {
+            started_ms: model::TimestampMs::now(),
+            groups: Arc::clone(&self.groups),
+            senders: Arc::clone(&self.senders),
+        };
         Some(Routes::new(RulesServer::new(service)))
     }
 

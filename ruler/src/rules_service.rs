@@ -24,6 +24,7 @@ const LISTED_ALERT_BYTES: usize = 600;
 pub(crate) struct RulesService {
     pub(crate) groups: Arc<GroupWorkers>,
     pub(crate) senders: Arc<AlertSenders>,
+    pub(crate) started_ms: TimestampMs,
 }
 
 #[tonic::async_trait]
@@ -32,7 +33,8 @@ impl Rules for RulesService {
         let request = request.into_inner();
         if request.only_recordings {
             let recordings = self.groups.ports.recordings.list_outcomes();
-            return Ok(Response::new(GroupsResponse { recordings, ..GroupsResponse::default() }));
+            let started_ms = Some(self.started_ms.0);
+            return Ok(Response::new(GroupsResponse { recordings, started_ms, ..GroupsResponse::default() }));
         }
         let url = self.groups.alert_settings().find_url(&self.groups.ports.session);
         let groups = self.groups.status();
@@ -44,7 +46,7 @@ impl Rules for RulesService {
         let last_gap =
             self.groups.ports.gaps.last().map(|gap| DataGap { start_ms: gap.start.0, end_ms: gap.end.0 });
         let running_since_ms = Some(self.groups.ports.gaps.running_since_ms().0);
-        Ok(Response::new(GroupsResponse { groups, last_gap, running_since_ms, recordings: Vec::new() }))
+        Ok(Response::new(GroupsResponse { groups, last_gap, running_since_ms, ..GroupsResponse::default() }))
     }
 
     async fn defaults(&self, _request: Request<DefaultsRequest>) -> Result<Response<GroupDefaults>, Status> {

@@ -8,8 +8,7 @@ pub(crate) mod reading;
 use std::sync::Arc;
 
 use access::Tenants;
-use model::{SampleValue, TimestampMs, stale_nan};
-use remote_write_client::{RemoteItem, RemoteValue};
+use model::{TimestampMs, stale_nan};
 use scrape::ExpositionFormat;
 use writer::{AppendData, HandleSample, SeriesHandle};
 
@@ -37,23 +36,6 @@ pub(crate) struct ScrapeCounts {
     pub(crate) left_out: u64,
     /// Size of the decoded body in bytes; -1 if it exceeded the job's limit.
     pub(crate) body_bytes: i64,
-}
-
-/// Returns the data of a scrape in the form for remote write.
-pub(crate) fn remote_items(scraped: &AppendData) -> impl Iterator<Item = RemoteItem> {
-    let samples = scraped.samples.iter().map(|sample| {
-        let wide = sample.wide.as_deref();
-        let histogram = wide.and_then(|wide| wide.histogram.clone());
-        let value = histogram.map_or(SampleValue::Float(sample.value), SampleValue::Histogram);
-        let start_ms = wide.map_or(TimestampMs::ZERO, |wide| wide.start_ms);
-        let what = RemoteValue::Sample { time_ms: sample.time_ms, start_ms, value };
-        RemoteItem { labels: sample.series.cached_labels(), what }
-    });
-    let exemplars = scraped.exemplars.iter().map(|exemplar| RemoteItem {
-        labels: exemplar.series.cached_labels(),
-        what: RemoteValue::Exemplar(exemplar.exemplar.clone()),
-    });
-    samples.chain(exemplars)
 }
 
 /// State of a target kept between scrapes.

@@ -10,7 +10,6 @@ use discovery::ScrapeConfig;
 use discovery::kubernetes::KubernetesClusters;
 use http_client::StreamDialer;
 use proto::timers::{ALARM_DELAY_MAX, fits};
-use remote_write_client::RemoteReceivers;
 use storage::MemoryPool;
 
 /// The default number of samples that may wait for an append, over all targets.
@@ -50,16 +49,12 @@ pub struct ScraperConfig {
     pub listed_bytes_max: usize,
     /// New targets and lists of targets reserve from it.
     pub memory: Arc<MemoryPool>,
-    /// Whether samples are appended to the shards; an agent only sends them to `remotes`.
-    pub stores_samples: bool,
     /// How long samples wait for an append before they are dropped and counted.
     pub retry_for: Duration,
     /// How long a target may be without a scraper, beyond the refresh interval of its discovery, before an alarm is raised.
     pub unscraped_alarm_delay: Duration,
     /// Opens the connections to targets in place of TCP, as on a simulated network.
     pub dialer: Option<StreamDialer>,
-    /// Remote write to other systems.
-    pub remotes: Arc<RemoteReceivers>,
     /// Whether to accept Zstandard in requests; compressed responses are decoded in any case.
     pub asks_for_zstd: bool,
     /// Whether `_created` lines are start timestamps instead of series.
@@ -87,11 +82,9 @@ impl ScraperConfig {
             bodies_bytes_max: BODIES_BYTES_MAX,
             listed_bytes_max: Self::LISTED_BYTES_MAX,
             memory: MemoryPool::new(u64::MAX),
-            stores_samples: true,
             retry_for: RETRY_FOR,
             unscraped_alarm_delay: UNSCRAPED_ALARM_DELAY,
             dialer: None,
-            remotes: Arc::default(),
             asks_for_zstd: false,
             reads_starts: false,
         }

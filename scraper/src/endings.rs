@@ -1,7 +1,6 @@
 //! Ends the series that no scrape loop writes any more.
 //!
-//! Each ending is a task that first waits for a successor ([`marker_delay`]). Then it writes the same staleness markers to the shards and to the
-//! receivers of remote write:
+//! Each ending is a task that first waits for a successor ([`marker_delay`]). Then it writes staleness markers:
 //! - for the listed series of a removed target, unless another target has continued them. As in Prometheus, they have the time of the
 //!   target's next planned scrape;
 //! - for the series that an earlier scraper of a target left open. They have the target's labels, their last samples have the times of its
@@ -12,7 +11,7 @@
 pub(crate) mod removed_targets;
 pub(crate) mod waiting_series;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,8 +33,6 @@ use crate::target_loop::schedule::ScrapeSchedule;
 pub(crate) const WAITING_SERIES_MAX: usize = 2_000_000;
 /// How many targets are looked up in the shards at a time.
 pub(crate) const LOOKUPS_AT_ONCE_MAX: usize = 4;
-/// How many selectors one request to a shard has.
-const LOOKUP_SELECTORS_MAX: usize = 1_000;
 /// How far back the samples of an earlier scraper are looked for: the default lookback, and two intervals of that length.
 const LOOKUP_RANGE_MS: i64 = 900_000;
 /// How long after its planned time a scrape usually begins at most.
@@ -108,13 +105,8 @@ fn end_listed(
     let removal = shared.waiting_series.add(&series);
     let target = target.clone();
     spawn_after(shared.clone(), times.delay, move |shared| async move {
-        let continued =
-            find_continued(&shared, &target, &series, times.marker_ms).await.unwrap_or_else(|error| {
-                note_failure(&shared, &target, &error.to_string());
-                HashSet::new()
-            });
-        let mut series = shared.waiting_series.take(removal, series);
-        series.retain(|series| !continued.contains(&series.hash()));
+        // The shards skip the markers of series that another scraper has continued.
+        let series = shared.waiting_series.take(removal, series);
         write_markers(&shared, &target, series, times.marker_ms);
         drop(permit);
     });
@@ -127,9 +119,6 @@ fn end_left_open(
     excepted: Vec<SeriesHandle>,
     times: EndingTimes,
 ) {
-    if !shared.stores_samples {
-        return;
-    }
     let Ok(permit) = shared.waiting_room.clone().try_acquire_owned() else {
         return note_failure(shared, target, "too many series wait for their markers");
     };
@@ -141,49 +130,6 @@ fn end_left_open(
         }
         drop(permit);
     });
-}
-
-/// Asks the shards which series another scraper has continued, and returns their hashes. The shards skip such markers by themselves, so this is
-/// needed only for remote write: a Prometheus refuses a whole request for one marker that a successor has overtaken.
-async fn find_continued(
-    shared: &ScraperShared,
-    target: &ScrapeTarget,
-    series: &[SeriesHandle],
-    marker_ms: TimestampMs,
-) -> Result<HashSet<u64>, SampleTimesError> {
-    if !shared.stores_samples || shared.remotes.is_empty() {
-        return Ok(HashSet::new());
-    }
-    let _guard = shared.lookups.acquire().await.expect("the semaphore is never closed");
-    let external = session::omitted_labels(&shared.session.state(), marker_ms);
-    let target_labels = external.canonical(&target.labels);
-    let mut hashes = HashMap::new();
-    let mut common = HashSet::new();
-    for one in series {
-        let labels = external.canonical(&one.labels());
-        common.insert(common_labels(&target_labels, &labels));
-        hashes.insert(labels, one.hash());
-    }
-    let selectors: Vec<Vec<Matcher>> = common
-        .iter()
-        .map(|labels| labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect())
-        .collect();
-    let mut continued = HashSet::new();
-    for selectors in selectors.chunks(LOOKUP_SELECTORS_MAX) {
-        let written = shared
-            .session
-            .written_series(selectors, TimeRange::new(marker_ms, TimestampMs::MAX), &shared.memory)
-            .await?;
-        continued.extend(written.iter().filter_map(|labels| hashes.get(labels).copied()));
-    }
-    Ok(continued)
-}
-
-/// Returns labels that select a series, and not much more than its target's series: the series' labels whose names the
-/// target has too. If the series lacks a label of the target, its metric name is included.
-fn common_labels(target: &LabelSet, series: &LabelSet) -> LabelSet {
-    let lacks_any = target.iter().any(|(name, _)| series.get(name).is_empty());
-    series.filtered(|name| !target.get(name).is_empty() || (lacks_any && name == METRIC_NAME))
 }
 
 /// Asks the shards for the series that an earlier scraper wrote last before `since_ms`.
@@ -274,7 +220,7 @@ fn spawn_after<F: Future<Output = ()> + Send>(
     });
 }
 
-/// Passes markers on to other systems and to the shards.
+/// Passes markers on to the shards.
 fn write_markers(
     shared: &ScraperShared,
     target: &Arc<ScrapeTarget>,

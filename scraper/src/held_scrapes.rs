@@ -1,4 +1,4 @@
-//! Passes scrapes on to the shards and to remote write, and holds them while the membership has lapsed.
+//! Passes scrapes on to the shards, and holds them while the membership has lapsed.
 //!
 //! A scraper whose heartbeats fail cannot tell whether the control group has no majority, or has given its targets to others. So it goes on
 //! scraping, and learns afterwards which it was: a held scrape is passed on if the same membership is renewed and still owns the target.
@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use tracing::warn;
 use writer::AppendData;
 
-use crate::collect::remote_items;
 use crate::metrics::DropReason;
 use crate::ownership::TargetOwnership;
 use crate::role::ScraperShared;
@@ -150,14 +149,11 @@ fn settle(shared: &ScraperShared, scrape: FinishedScrape, outcome: HeldOutcome) 
     });
 }
 
-/// Passes a scrape on to other systems, and to the shards.
+/// Passes a scrape on to the shards.
 fn pass_on(shared: &ScraperShared, scrape: FinishedScrape) {
     let FinishedScrape { report, mut data, .. } = scrape;
-    shared.remotes.push(|| remote_items(&data), &data.metadata);
     if let Some(tenants) = &shared.tenants {
         mark_owner(&mut data, &report.status().target, &tenants.borrow());
     }
-    if shared.stores_samples {
-        shared.buffer.push(report, data);
-    }
+    shared.buffer.push(report, data);
 }

@@ -18,8 +18,7 @@
 //! ├─ StatusBoard            status         the TargetStatus of each owned target, for the gRPC services
 //! └─ ScraperShared          role           what all loops share
 //!    ├─ HeldScrapes         held_scrapes   scrapes that wait until the membership is certain
-//!    ├─ WriteBuffer         write_buffer   a queue for each shard, in front of the ShardWriter
-//!    └─ RemoteReceivers                    remote write to other systems, from the crate `remote_write_client`
+//!    └─ WriteBuffer         write_buffer   a queue for each shard, in front of the ShardWriter
 //! ```
 //!
 //! Life cycle of a target:
@@ -30,7 +29,7 @@
 //! 3. A loop (`target_loop`) requests the metrics once per interval (`fetch`), converts them to samples (`collect`,
 //!    `reading`) with the state of earlier scrapes (`series_cache`, `families`), and pushes them to the `write_buffer`,
 //!    which appends them in order, together with those of other targets, and waits during elections within limits.
-//!    Other systems get the same samples (`remote_write_client`). Rulers ask how far that has come (`progress`).
+//!    Rulers ask how far that has come (`progress`).
 //! 4. Series that disappear get a staleness marker; so do all series of a target that fails. Those of a removed target
 //!    wait for a successor, and a scraper that takes a target over ends what vanished meanwhile (`endings`, `waiting_series`,
 //!    `removed_targets`).

@@ -13,7 +13,6 @@ use operator::{OperatorFollower, OperatorJobs};
 use parking_lot::Mutex;
 use proto::scrape::scrape_progress_server::ScrapeProgressServer;
 use proto::scrape::scrape_server::ScrapeServer;
-use remote_write_client::RemoteReceivers;
 use service::{BlockingLimit, ServiceContext};
 use session::{ClusterSession, KnownSession, LossLog, WhenKnown};
 use storage::MemoryPool;
@@ -57,8 +56,6 @@ pub(crate) struct ScraperShared {
     pub(crate) dialer: Option<StreamDialer>,
     pub(crate) buffer: Arc<WriteBuffer>,
     pub(crate) held: HeldScrapes,
-    /// Remote write to other systems.
-    pub(crate) remotes: Arc<RemoteReceivers>,
     pub(crate) metrics: ScraperMetrics,
     /// Limits the number of concurrent CPU-bound tasks.
     pub(crate) cpu: Semaphore,
@@ -67,7 +64,6 @@ pub(crate) struct ScraperShared {
     /// Space for decompressed bodies, in bytes.
     pub(crate) decoded_bodies: Arc<Semaphore>,
     pub(crate) bodies_bytes_max: usize,
-    pub(crate) stores_samples: bool,
     /// New targets and lists of targets reserve their memory here.
     pub(crate) memory: Arc<MemoryPool>,
     /// Memory for cached series.
@@ -134,13 +130,11 @@ impl ScraperShared {
             dialer: config.dialer,
             buffer,
             held: HeldScrapes::default(),
-            remotes: config.remotes,
             metrics,
             cpu: Semaphore::new(processors),
             bodies: Arc::new(Semaphore::new(config.bodies_bytes_max)),
             decoded_bodies: Arc::new(Semaphore::new(config.bodies_bytes_max)),
             bodies_bytes_max: config.bodies_bytes_max,
-            stores_samples: config.stores_samples,
             memory: config.memory,
             series: SeriesRoom::new(config.series_bytes_max),
             waiting_room: Arc::new(Semaphore::new(WAITING_SERIES_MAX)),
@@ -218,7 +212,11 @@ impl Scraper {
             memory: Arc::clone(&self.memory),
             listings: Arc::new(BlockingLimit::new(LISTINGS_MAX)),
         };
-        let progress = ProgressService { session: self.session.clone(), board: self.board.clone() };
+        let progress = ProgressService {
+            session: self.session.clone(),
+            board: self.board.clone(),
+            started_ms: model::TimestampMs::now(),
+        };
         Some(Routes::new(ScrapeServer::new(service)).add_service(ScrapeProgressServer::new(progress)))
     }
 

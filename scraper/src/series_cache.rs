@@ -292,7 +292,7 @@ impl SeriesCache {
     }
 }
 
-/// Returns a line's share of the memory for series. Its labels count in full, since a reload that adds `remote_write` unpacks them all.
+/// Returns a line's share of the memory for series. Its labels count in full, as they do in a head.
 fn budget_bytes(content: &LineContent) -> usize {
     LINE_BYTES + content.key_bytes() + content.series().map_or(0, SeriesHandle::labels_bytes)
 }

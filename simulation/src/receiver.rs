@@ -9,7 +9,7 @@ use http_client::StreamDialer;
 use model::LabelSet;
 use prost::Message as _;
 use proto::prometheus::WriteRequest;
-use remote_write_client::DirectClient;
+use remote_write_client::ReceiverClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream};
 
 use crate::alertmanager::{RESPONSE, STREAM_BYTES, read_head};
@@ -22,7 +22,6 @@ use crate::random::SplitMix;
 const CONFIG: &str = "remote_write:
   - name: far
     url: http://receiver.test/write
-    from_storage: true
     queue_config: {batch_send_deadline: 500ms, max_samples_per_send: 10, max_backoff: 1s}
 ";
 
@@ -70,7 +69,7 @@ impl SimulatedReceiver {
 }
 
 /// Returns the clients by which an ingester reaches the receiver.
-pub(crate) fn connect(environment: SimulationEnvironment) -> Vec<DirectClient> {
+pub(crate) fn connect(environment: SimulationEnvironment) -> Vec<ReceiverClient> {
     let sources = ValueSources { base_dir: Path::new(""), variable: &|_| None };
     let config = discovery::Config::parse(CONFIG, sources).expect("a valid section");
     let dialer = StreamDialer::dialing(move |_| {
@@ -79,7 +78,7 @@ pub(crate) fn connect(environment: SimulationEnvironment) -> Vec<DirectClient> {
         tokio::spawn(serve(environment.clone(), BufReader::new(server)));
         Ok(Box::new(client))
     });
-    DirectClient::for_storage(&config.remote_write, &dialer).expect("a valid receiver")
+    ReceiverClient::for_all(&config.remote_write, &dialer).expect("a valid receiver")
 }
 
 async fn serve(environment: SimulationEnvironment, mut stream: BufReader<DuplexStream>) -> io::Result<()> {

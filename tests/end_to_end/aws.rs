@@ -127,7 +127,7 @@ async fn samples_and_alerts_are_signed_and_a_wrong_key_shows() {
     .await;
 
     let api = norn.api();
-    until_counted(&api, "prometheus_remote_storage_samples_failed_total", "wrong").await;
+    until_counted(&api, "prometheus_remote_storage_samples_retried_total", "wrong").await;
     until_counted(&api, "prometheus_notifications_errors_total", "wrong").await;
     assert!(aws.verified("/wrong/write").is_empty() && aws.verified("/wrong/api/v2/alerts").is_empty());
     assert!(norn.log_text().contains("403 Forbidden"), "the log says why");

@@ -130,7 +130,7 @@ async fn remote_clusters_come_and_go_by_reload() {
 }
 
 #[tokio::test]
-async fn an_agent_sends_what_it_scrapes_and_stores_nothing() {
+async fn an_agent_sends_what_it_scrapes_and_answers_no_query() {
     let centre_dir = configured("");
     let centre = start(centre_dir.path(), "standalone", &[]);
     let target = ScrapeTarget::start("edge 7\n").await;
@@ -145,7 +145,6 @@ async fn an_agent_sends_what_it_scrapes_and_stores_nothing() {
     agent.ready().await;
     shows(&centre, "/api/v1/query?query=edge", "\"cluster\":\"spoke\"").await;
     shows(&agent, "/api/v1/targets", &target.address).await;
-    shows(&agent, "/api/v1/status/tsdb", "\"numSeries\":0").await;
     for path in
         ["/api/v1/query", "/prometheus/api/v1/query", "/api/v1/write", "/metrics/job/a", "/v1/metrics"]
     {
@@ -156,7 +155,7 @@ async fn an_agent_sends_what_it_scrapes_and_stores_nothing() {
 }
 
 #[tokio::test]
-async fn what_an_agent_queued_in_an_outage_arrives_after_a_reload() {
+async fn the_backlog_of_an_agent_arrives_once_its_url_is_corrected() {
     let centre_dir = configured("");
     let centre = start(centre_dir.path(), "standalone", &[]);
     let broken = NetworkRelay::start(&centre.address).await;
@@ -166,25 +165,24 @@ async fn what_an_agent_queued_in_an_outage_arrives_after_a_reload() {
     let text = format!(
         "global: {{scrape_interval: 1s}}\n\
          scrape_configs: [{{job_name: a, static_configs: [{{targets: ['{}']}}]}}]\n\
-         remote_write: [{{url: 'http://{}/api/v1/write', queue_config: {{capacity: 10, max_shards: 1, max_samples_per_send: 50}}}}]\n",
+         remote_write: [{{url: 'http://{}/api/v1/write', queue_config: {{max_shards: 1, max_samples_per_send: 50}}}}]\n",
         target.address, broken.address
     );
     let dir = configured(&text);
     let mut agent = start(dir.path(), "standalone", &["--agent"]);
     agent.ready().await;
-    until("a queue with a scrape, and a request that fails", async || {
+    until("a backlog with a scrape, and a request that fails", async || {
         let (_, metrics) = agent.api().get("/metrics").await?;
         let value = |name| {
             let line = metrics.lines().find(|line| line.starts_with(name));
             line.and_then(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).unwrap_or(0)
         };
-        let is_queued = value("prometheus_remote_storage_samples_pending") >= 450
-            && value("prometheus_remote_storage_samples_retried_total") > 0
-            && value("norn_remote_write_queue_remaining_seconds") >= 600;
-        if is_queued { Ok(()) } else { Err(metrics) }
+        let is_waiting = value("prometheus_remote_storage_samples_pending") >= 450
+            && value("prometheus_remote_storage_samples_retried_total") > 0;
+        if is_waiting { Ok(()) } else { Err(metrics) }
     })
     .await;
-    // Without the job, only what was queued can arrive.
+    // Without the job, only the backlog can arrive.
     let repaired = format!(
         "remote_write: [{{url: 'http://{}/api/v1/write', queue_config: {{max_shards: 3, batch_send_deadline: 100ms}}}}]\n",
         centre.address

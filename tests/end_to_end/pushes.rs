@@ -275,7 +275,7 @@ async fn a_real_prometheus_3_is_written_to_and_federates_and_reads() {
     let page = norn.api().get("/metrics").await.expect("it answers").1;
     let sent = page
         .lines()
-        .find(|line| line.starts_with("prometheus_remote_storage_samples_total{remote_name=\"0\""));
+        .find(|line| line.starts_with("prometheus_remote_storage_samples_total{remote_name=\"http://"));
     assert!(sent.is_some_and(|line| !line.ends_with(" 0")), "{page}");
 }
 

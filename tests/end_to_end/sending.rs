@@ -1,4 +1,7 @@
-//! Remote write from storage: what a cluster has acknowledged reaches the receiver, or is named as skipped.
+//! Remote write: what a cluster has acknowledged reaches the receiver, or is named as skipped.
+
+mod agent;
+mod prometheus;
 
 use std::fs;
 use std::path::Path;
@@ -29,7 +32,7 @@ pub(crate) fn receiver(name: &str, address: &str, age_limit: &str) -> Value {
     json!({
         "name": name,
         "url": format!("http://{address}/api/v1/write"),
-        "from_storage": true,
+        "send_native_histograms": true,
         "queue_config": {"batch_send_deadline": "200ms", "max_backoff": "200ms", "sample_age_limit": age_limit},
     })
 }
@@ -417,33 +420,89 @@ async fn wait_for_scrapes(sender: &ApiClient, hub: &ApiClient) {
 }
 
 #[tokio::test]
-async fn turning_from_storage_on_during_an_outage_keeps_the_queue() {
+async fn pushed_samples_go_with_their_exemplars_and_metadata_in_both_protocols() {
+    for message in ["prometheus.WriteRequest", "io.prometheus.write.v2.Request"] {
+        let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
+        let mut entry = receiver("", &hub.address, "0s");
+        entry["protobuf_message"] = json!(message);
+        entry["send_exemplars"] = json!(true);
+        let text = format!("{NO_SCRAPES}norn: {{cluster: {{shards: 4}}}}\nremote_write: [{entry}]\n");
+        fs::write(near.path().join("norn.yml"), text).expect("a file");
+        let norn = NornProcess::standalone(near.path(), free_ports(1), &["--config.file=norn.yml"]).await;
+        let remote = RemoteWriter::new(&norn.address);
+        let mut request = crate::tenants::described_write("it helps", 1, exact_now_ms());
+        until("the metadata", async || {
+            // In remote write 2.0 it goes with the samples that are sent after every shard has it.
+            request.timeseries[0].samples[0].timestamp += 1;
+            remote.write_request(&request).await?;
+            let (_, text) = hub.api().get("/api/v1/metadata").await?;
+            text.contains("it helps").then_some(()).ok_or(text)
+        })
+        .await;
+        let with_sample = request.timeseries[0].exemplars[0].timestamp;
+        request.timeseries[0].exemplars[0].timestamp += 1;
+        request.timeseries[0].samples.clear();
+        remote.write_request(&request).await.expect("an acknowledgement");
+        until("both exemplars", async || {
+            write(&remote, exact_now_ms()).await;
+            let found = hub.api().data("/api/v1/query_exemplars", &[("query", "{__name__!=''}")]).await?;
+            let is_both = found[0]["exemplars"].as_array().is_some_and(|exemplars| exemplars.len() == 2);
+            is_both.then_some(()).ok_or_else(|| format!("{found} lacks one from {with_sample} on"))
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_refused_sample_stops_no_receiver_that_refuses_every_probe() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let answer = |body: Bytes| async move {
+        let all = decode(&body).expect("remote write 1.0").timeseries;
+        let is_valid =
+            |series: &TimeSeries| series.labels[0].value != "invalid" && !series.samples.is_empty();
+        if !all.is_empty() && all.iter().all(is_valid) {
+            StatusCode::NO_CONTENT
+        } else {
+            StatusCode::BAD_REQUEST
+        }
+    };
+    let address = serve(Router::new().fallback(answer)).await;
+    let config = configure(dir.path(), "east", &[receiver("picky", &address, "0s")]);
+    let norn = NornProcess::standalone(dir.path(), free_ports(1), &[&config]).await;
+    let remote = RemoteWriter::new(&norn.address);
+    let now_ms = exact_now_ms();
+    let invalid = [series("invalid", &[], vec![(now_ms, 1.0)])];
+    until("an acknowledgement", async || remote.write(&invalid).await).await;
+    wait_for_log(&norn, "even a request without samples is refused").await;
+    write(&remote, now_ms + 1).await;
+    wait_for_metric(
+        &norn.api(),
+        &format!("norn_remote_write_samples_sent_total{{remote_name=\"picky\"}} {SERIES}"),
+    )
+    .await;
+    wait_for_status(&norn.api(), "/0/skipped", Some(json!([now_ms, now_ms]))).await;
+}
+
+#[tokio::test]
+async fn a_request_that_is_too_large_is_sent_in_parts() {
     let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
-    let link = NetworkRelay::start(&hub.address).await;
-    link.set(LinkQuality::Cut);
-    let target = ScrapeTarget::start("").await;
-    let mut entry = receiver("hub", &link.address, "0s");
-    entry["from_storage"] = json!(false);
-    fs::write(near.path().join("norn.yml"), configure_scrapes(&target, &entry)).expect("a file");
-    let norn = NornProcess::standalone(near.path(), free_ports(1), &["--config.file=norn.yml"]).await;
-    wait_for_log(&norn, "failed to send batch").await;
-    entry["from_storage"] = json!(true);
-    fs::write(near.path().join("norn.yml"), configure_scrapes(&target, &entry)).expect("a file");
-    norn.signal("HUP");
-    until("an outage that outlasts the flush of a removed queue", async || {
-        let status = norn.api().data("/api/v1/status/cluster", &[]).await?;
-        let behind = status["shards"][0]["replicas"][0]["receivers"][0]["behindSeconds"].as_u64();
-        (behind > Some(3)).then_some(()).ok_or(status.to_string())
-    })
-    .await;
-    link.set(LinkQuality::Open(Duration::ZERO));
-    wait_for_scrapes(&norn.api(), &hub.api()).await;
-    until("the end of the queue", async || {
-        let (_, text) = norn.api().get("/metrics").await?;
-        if text.contains("norn_remote_write_queue_bytes{") { Err(text) } else { Ok(()) }
-    })
-    .await;
+    let url = format!("http://{}/api/v1/write", hub.address);
+    let answer = move |headers: axum::http::HeaderMap, body: Bytes| async move {
+        if decode(&body).expect("remote write 1.0").timeseries.len() > 7 {
+            return StatusCode::PAYLOAD_TOO_LARGE.into_response();
+        }
+        pass_on(url, headers, body).await
+    };
+    let config = configure(
+        near.path(),
+        "east",
+        &[receiver("hub", &serve(Router::new().fallback(answer)).await, "0s")],
+    );
+    let norn = NornProcess::standalone(near.path(), free_ports(1), &[&config]).await;
+    let time_ms = write(&RemoteWriter::new(&norn.address), exact_now_ms()).await;
+    wait_for_samples(&hub.api(), &[time_ms]).await;
 }
 
 pub(crate) async fn wait_for_log(norn: &NornProcess, text: &str) {
@@ -517,24 +576,6 @@ async fn the_answers_of_a_proxy_move_no_position() {
     wait_for_log(&norn, "415 Unsupported Media Type without the counts of written samples").await;
     status.store(0, Ordering::Relaxed);
     wait_for_samples(&hub.api(), &[first_ms, second_ms, third_ms]).await;
-}
-
-#[tokio::test]
-async fn a_queue_retries_a_success_without_counts_if_its_receiver_has_reported_some() {
-    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-    let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
-    let (address, status) = start_proxy(&hub).await;
-    let target = ScrapeTarget::start("").await;
-    let mut entry = receiver("hub", &address, "0s");
-    entry["from_storage"] = json!(false);
-    entry["protobuf_message"] = json!("io.prometheus.write.v2.Request");
-    fs::write(near.path().join("norn.yml"), configure_scrapes(&target, &entry)).expect("a file");
-    let norn = NornProcess::standalone(near.path(), free_ports(1), &["--config.file=norn.yml"]).await;
-    wait_for_scrapes(&norn.api(), &hub.api()).await;
-    status.store(204, Ordering::Relaxed);
-    wait_for_log(&norn, "204 No Content without the counts of written samples").await;
-    status.store(0, Ordering::Relaxed);
-    wait_for_scrapes(&norn.api(), &hub.api()).await;
 }
 
 #[tokio::test]

@@ -20,6 +20,7 @@ mod acknowledgement;
 mod counted_urls;
 mod delta_origins;
 mod held_alert;
+mod marks;
 mod skipped_spans;
 mod start_zeros;
 mod summaries;

@@ -1,5 +1,5 @@
-# The chart loads this rule wherever samples are stored. A spoke scrapes itself, so its own series show whether anything arrives.
-# It fires before the lookback of five minutes resolves the spoke's other alerts. The second half finds sites that send from storage.
+# The chart loads these rules wherever samples are stored. A spoke scrapes itself, so its own series show whether anything arrives.
+# The first fires before the lookback of five minutes resolves the spoke's other alerts. Its second half finds sites of 0.9.0 with from_storage.
 groups:
   - name: norn-spokes
     rules:
@@ -14,3 +14,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The spoke {{ or $labels.cluster $labels.namespace }} sends nothing: its alerts resolve, and no new one fires"
+      # The counter arrives with the rest of the backlog, which can take hours.
+      - alert: NornSpokeDroppedSamples
+        expr: |
+          group without (instance, pod, remote_name, url) (increase(prometheus_remote_storage_samples_dropped_total{job="norn", container="standalone"}[1d]) > 0)
+        labels: {severity: warning}
+        annotations:
+          summary: "The spoke {{ or $labels.cluster $labels.namespace }} has given up samples that it could not send"

@@ -206,5 +206,5 @@ lifecycle: {preStop: {sleep: {seconds: {{ .preStopSeconds }}}}}
 {{ include "norn.resources" $resources }}
 # A process reads its memory limit once.
 resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}]
-{{ include "norn.volumeMounts" (dict "mounts" (include "norn.roleMounts" .) "owners" (list $values $role)) }}
+{{ include "norn.volumeMounts" (dict "mounts" (include "norn.roleMounts" .) "owners" (list $values $role (include "norn.receiverVolumes" . | fromJson))) }}
 {{- end }}

@@ -44,7 +44,7 @@ It runs in the coming image, so that release itself refuses a cluster that is to
 - --alertmanager.config-file={{ include "norn.alertmanagerFile" . }}
 {{- end }}
 {{- $claiming := include "norn.sets" . | fromJsonArray }}
-{{- if eq (include "norn.mode" .) "readonly" }}{{ $claiming = list "standalone" }}{{ end }}
+{{- if or (eq (include "norn.mode" .) "readonly") (include "norn.hasSpokeClaim" .) }}{{ $claiming = list "standalone" }}{{ end }}
 {{- if $values.minio.enabled }}{{ $claiming = append $claiming "minio" }}{{ end }}
 {{- if and $values.ephemeralClaims (include "norn.isCluster" .) }}{{ $claiming = concat $claiming (list "gateway" "compactor") }}{{ end }}
 {{- /* The release itself may bring a class, and installed sets have their volumes. */}}

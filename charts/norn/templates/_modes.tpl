@@ -36,6 +36,11 @@ So every value that charts/released/reused-defaults.yaml lacks may be absent.
 {{- end -}}
 {{- end }}
 
+{{/* Not empty if it is a spoke whose backlog outlasts its pod. */}}
+{{- define "norn.hasSpokeClaim" -}}
+{{ if and (eq (include "norn.mode" .) "spoke") (dig "enabled" true .Values.standalone.persistentVolume) }}true{{ end }}
+{{- end }}
+
 {{- define "norn.hasBucket" -}}
 {{ if or .Values.objectStore.bucket .Values.objectStore.configSecret }}true{{ end }}
 {{- end }}
@@ -109,8 +114,10 @@ app.kubernetes.io/component: {{ .root.Values.separateRoles | ternary .role (incl
   {{- if lt (int $ingesters) 3 }}{{ fail (printf "ingester.replicas is %s: a cluster needs 3, so that it survives the loss of one; values-single.yaml has one pod" $ingesters) }}{{ end -}}
 {{- end -}}
 {{- if and (eq $mode "readonly") (not (include "norn.hasBucket" .)) }}{{ fail "objectStore.bucket is missing: name the bucket, and the prefix, of the cluster whose history is read" }}{{ end -}}
-{{- if and (eq $mode "spoke") (not $values.prometheusConfig.remote_write) }}{{ fail "prometheusConfig.remote_write is missing: a spoke stores nothing, so give it the url of the central Norn" }}{{ end -}}
+{{- if and (eq $mode "spoke") (not $values.prometheusConfig.remote_write) }}{{ fail "prometheusConfig.remote_write is missing: a spoke keeps no history, so give it the url of the central Norn" }}{{ end -}}
 {{- range $key, $reason := include "norn.unusedValues" (dict "root" . "severity" "error") | fromJson }}{{ fail (printf "%s has no effect %s: remove it" $key $reason) }}{{ end -}}
+{{- if and (ne $mode "spoke") (not (dig "persistentVolume" "enabled" true ($values.standalone | default dict))) }}{{ fail "standalone.persistentVolume.enabled can be false only in mode spoke: remove it" }}{{ end -}}
+{{- include "norn.checkReceiverEnv" . -}}
 {{- $type := include "norn.storeType" . -}}
 {{- range $key, $value := dict "objectStore.region" $store.region "objectStore.insecure" $store.insecure "objectStore.existingSecret" (and $store.bucket $store.existingSecret) "minio.enabled" $values.minio.enabled -}}
   {{- if and $value (ne $type "S3") }}{{ fail (printf "%s is only for objectStore.type S3, not %s: remove it" $key $type) }}{{ end -}}

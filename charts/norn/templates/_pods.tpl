@@ -100,7 +100,7 @@ spec:
     {{- range .roles }}
     {{- $container := dict "root" $.root "component" $.component "role" . "preStopSeconds" $preStop "keepsPlacement" $.keepsPlacement }}
     {{- $own := index $values . }}
-    {{- $owners = append $owners $own }}
+    {{- $owners = concat $owners (list $own (include "norn.receiverVolumes" $container | fromJson)) }}
     {{- $mounts = print $mounts (include "norn.roleMounts" $container) }}
     {{- range $own.extraContainers }}{{ $sidecars = append $sidecars . }}{{ end }}
     {{- range $own.initContainers }}{{ $initContainers = append $initContainers . }}{{ end }}

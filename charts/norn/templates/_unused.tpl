@@ -39,7 +39,7 @@ Values that the chart's own files set for all modes, such as storage classes and
   when: {{ $storesNothing }}
   reason: {{ $inMode }}
   section: retention
-  keys: {{ keys $values.retention | toJson }}
+  keys: {{ eq $mode "spoke" | ternary (omit $values.retention "raw" "size") $values.retention | keys | toJson }}
 - severity: warning
   when: {{ and (eq $mode "cluster") (ne (toString $values.ingester.zoneSpread) "DoNotSchedule") }}
   reason: without ingester.zoneSpread DoNotSchedule

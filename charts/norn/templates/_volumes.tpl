@@ -51,7 +51,8 @@
 {{/* How much of the node's disk a container uses; empty for none. Takes root, component and role. */}}
 {{- define "norn.nodeDisk" -}}
 {{- $values := .root.Values -}}
-{{- if eq (include "norn.mode" .root) "spoke" }}1Gi
+{{- if include "norn.hasSpokeClaim" .root }}
+{{- else if eq (include "norn.mode" .root) "spoke" }}1Gi
 {{- else if $values.ephemeralClaims }}
 {{- else if eq .role "compactor" }}{{ $values.compactor.scratchSize | default "4Gi" }}
 {{- else if and (eq .role "gateway") (ne .component "gateway") }}{{ $values.gateway.cacheSize }}
@@ -70,7 +71,9 @@
 {{- include "norn.bucketMounts" .root }}
 - name: {{ .role }}
   path: /data
-  {{- if include "norn.nodeDisk" . }}
+  {{- if include "norn.hasSpokeClaim" .root }}
+  source: {persistentVolumeClaim: {claimName: {{ $name }}-backlog}}
+  {{- else if include "norn.nodeDisk" . }}
   {{- /* No sizeLimit: the kubelet enforces it by evicting the pod, whatever the budget says. */}}
   source: {emptyDir: {}}
   {{- else if not (has .role (include "norn.sets" .root | fromJsonArray)) }}
@@ -90,10 +93,10 @@
 {{- if has .role (list "scraper" "ruler" "querier" "alertmanager" "standalone") }}
 {{- include "norn.secretMounts" (dict "root" .root) }}
 {{- else }}
-{{- /* Every role reads the access file, and with it the files of its issuers. Ingesters also send to receivers with from_storage. */}}
+{{- /* Every role reads the access file, and with it the files of its issuers. Ingesters also send to the receivers of remote write. */}}
 {{- $used := toJson (.root.Values.access).issuers }}
 {{- if eq .role "ingester" }}
-{{- range (.root.Values.prometheusConfig).remote_write }}{{ if .from_storage }}{{ $used = print $used (toJson .) }}{{ end }}{{ end }}
+{{- $used = print $used (include "norn.receivers" .root) }}
 {{- end }}
 {{- $names := list }}
 {{- range .root.Values.secrets }}{{ if contains (printf "secrets/%s/" .) $used }}{{ $names = append $names . }}{{ end }}{{ end }}

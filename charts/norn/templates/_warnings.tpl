@@ -31,6 +31,10 @@ Azure and Google Cloud. One that was created public may stay so: delete its Serv
 {{- end }}
 {{- end }}
 {{- end }}
+{{- if and $values.separateRoles $values.serviceAccount.scraperAnnotations (contains "\"sigv4\":" (include "norn.receivers" .)) }}
+
+WARNING: the ingesters sign remote_write with the identity of serviceAccount.annotations, not of scraperAnnotations. Its samples wait until that role may write.
+{{- end }}
 {{- if ($values.doctor).allowDegraded }}
 
 WARNING: doctor.allowDegraded lets upgrades restart an ingester while another is down, or remove ingesters whose replicas do not fit. Both are outages. Set it to false in the next upgrade.

@@ -33,7 +33,7 @@ enum SourceReader {
 pub(super) struct SliceSource {
     reader: SourceReader,
     range: TimeRange,
-    /// The series that have spans in the slice.
+    /// The series that have spans in the slice, by their numbers. Every replica has the same.
     pub(super) locations: Vec<SeriesLocation>,
 }
 
@@ -48,10 +48,15 @@ impl SliceSource {
     pub(super) async fn open_head(slice: &RoundSlice<'_>, head: Arc<Head>) -> Result<Self, SendingError> {
         let is_wanted = slice.series_filter();
         let searched = Arc::clone(&head);
-        let refs = blocking(move || searched.find_by_hash(&is_wanted)).await?;
+        let locations = blocking(move || {
+            let refs = searched.find_by_hash(&is_wanted).into_iter();
+            let mut locations: Vec<_> = refs.map(|(hash, series_ref)| (hash, series_ref.0)).collect();
+            locations.sort_unstable_by_key(|(_, number)| *number);
+            locations
+        });
+        let locations = locations.await?;
         // The search may have found nothing because the window has just been dropped, which this reports.
         head.copy_series(&[], slice.range)?;
-        let locations = refs.into_iter().map(|(hash, series_ref)| (hash, series_ref.0)).collect();
         Ok(Self { reader: SourceReader::Head(head), range: slice.range, locations })
     }
 

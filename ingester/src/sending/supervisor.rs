@@ -21,19 +21,21 @@ use storage::MemoryPool;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, warn};
 
-use super::metrics::{PositionLabel, ReceiverLabel};
+use super::metrics::ShardBacklog;
 use super::sender::{ReceiverSender, RoundKind};
 use super::{ConfiguredReceivers, SendingMetrics, propose_change};
 use crate::IngesterError;
 use crate::membership::peer_status::replicas_at;
 use crate::shard::HostedShards;
-use crate::shard::positions::PositionChange;
+use crate::shard::positions::{PositionChange, SendPosition};
 use crate::shard::replica::ShardReplica;
 
 /// How often leadership, configuration and positions are compared.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A receiver this far behind raises the alarm: later than a restart takes, and well before the hour that most receivers accept.
 const BEHIND_MS_MAX: u64 = 600_000;
+/// Removing a receiver that is this far behind raises the alarm for dropped samples. A healthy one always lacks a few seconds.
+const DISCARDED_MS_MAX: u64 = 60_000;
 
 /// What the senders of one replica share.
 pub(crate) struct ShardSending {
@@ -61,13 +63,12 @@ type RunningSenders = BTreeMap<String, SenderPair>;
 impl ShardSending {
     /// Runs until shutdown.
     pub(crate) async fn run(self: Arc<Self>, shutdown: CancellationToken) -> Result<(), IngesterError> {
-        let mut shown = Vec::new();
-        shutdown.run_until_cancelled(self.supervise(&mut shown)).await;
-        self.show_progress(&[], &mut shown);
+        shutdown.run_until_cancelled(self.supervise()).await;
+        self.show_progress(&[]);
         Ok(())
     }
 
-    async fn supervise(self: &Arc<Self>, shown: &mut Vec<PositionLabel>) {
+    async fn supervise(self: &Arc<Self>) {
         self.wait_for_receiver().await;
         let mut alarm = self.session.alarm_check(Alarm::RemoteWriteBehind, Duration::ZERO);
         let mut senders = RunningSenders::new();
@@ -75,7 +76,7 @@ impl ShardSending {
             self.replica.group.ticks().next(CHECK_INTERVAL).await;
             if !self.replica.group.is_leader() || self.shards.refusal().is_some() {
                 senders.clear();
-                self.show_progress(&[], shown);
+                self.show_progress(&[]);
                 // Only a leader knows how far the receivers are behind.
                 let has_leader = self.replica.group.leadership().borrow().leader.is_some();
                 if has_leader {
@@ -87,17 +88,17 @@ impl ShardSending {
             }
             self.update_senders(&mut senders);
             let progress = self.receivers.progress(&self.replica);
-            self.show_progress(&progress, shown);
+            self.show_progress(&progress);
             alarm.report(self.find_problem(&progress, &senders));
-            for removed in progress.iter().filter(|progress| progress.is_removed) {
-                self.remove_if_agreed(removed).await;
+            if progress.iter().any(|progress| progress.is_removed) {
+                self.remove_former_receivers().await;
             }
         }
     }
 
     /// Waits without a timer, so that a cluster without receivers does no work here.
     async fn wait_for_receiver(&self) {
-        let mut configured = self.receivers.0.subscribe();
+        let mut configured = self.receivers.clients.subscribe();
         let mut positions = self.replica.positions().subscribe();
         tokio::select! {
             biased;
@@ -108,7 +109,7 @@ impl ShardSending {
 
     fn update_senders(self: &Arc<Self>, senders: &mut RunningSenders) {
         let mut before = std::mem::take(senders);
-        for (name, client) in self.receivers.clients() {
+        for (name, client) in self.receivers.list_clients() {
             let pair = match before.remove(&name) {
                 Some(pair) if Arc::ptr_eq(&client, &pair.new.client) => pair,
                 Some(pair) => self.start_senders(
@@ -127,22 +128,25 @@ impl ShardSending {
         let stop = CancellationToken::new();
         let [new, resend] = senders.map(Arc::new);
         for sender in [&new, &resend] {
-            self.context.spawn("remote write from storage", Arc::clone(sender).run(stop.clone()));
+            self.context.spawn("remote write", Arc::clone(sender).run(stop.clone()));
         }
         SenderPair { new, resend, _stop: stop.drop_guard() }
     }
 
-    /// Sets the gauges of these receivers, and removes the others that were shown.
-    fn show_progress(&self, all: &[ReceiverProgress], shown: &mut Vec<PositionLabel>) {
-        let before = std::mem::take(shown);
-        for progress in all {
-            let label = PositionLabel { remote_name: progress.name.clone(), shard: self.replica.shard.0 };
-            self.metrics.behind_seconds.get_or_create(&label).set((behind_ms(progress) / 1000) as i64);
-            shown.push(label);
-        }
-        for label in before.iter().filter(|label| !shown.contains(label)) {
-            self.metrics.behind_seconds.remove(label);
-        }
+    /// Sets this shard's part of the gauges.
+    fn show_progress(&self, all: &[ReceiverProgress]) {
+        let clients = self.receivers.list_clients();
+        let backlogs = all.iter().map(|progress| ShardBacklog {
+            name: progress.name.clone(),
+            url: clients.get(&progress.name).map(|client| client.config().url.to_string()),
+            behind_ms: behind_ms(progress),
+            samples: self.count_samples(&progress.name),
+        });
+        self.metrics.show_backlogs(self.replica.shard, backlogs.collect());
+    }
+
+    fn count_samples(&self, receiver: &str) -> u64 {
+        self.replica.positions().borrow().0.get(receiver).map_or(0, SendPosition::count_samples)
     }
 
     fn find_problem(&self, all: &[ReceiverProgress], senders: &RunningSenders) -> Option<String> {
@@ -178,6 +182,15 @@ impl ShardSending {
         (!problems.is_empty()).then(|| problems.join("; "))
     }
 
+    async fn remove_former_receivers(&self) {
+        if let Err(error) = self.receivers.pass_positions_on(&self.replica, &self.feed.state()).await {
+            return debug!(shard = %self.replica.shard, %error, "cannot pass a position on; retrying");
+        }
+        for removed in self.receivers.progress(&self.replica).iter().filter(|progress| progress.is_removed) {
+            self.remove_if_agreed(removed).await;
+        }
+    }
+
     async fn remove_if_agreed(&self, progress: &ReceiverProgress) {
         let shard = self.replica.shard;
         let remote = &progress.name;
@@ -187,12 +200,11 @@ impl ShardSending {
         if !self.ask_replicas(shard).await.iter().all(|status| status.as_ref().is_some_and(agrees)) {
             return;
         }
+        let lost_samples =
+            if behind_ms(progress) >= DISCARDED_MS_MAX { self.count_samples(remote) } else { 0 };
         match propose_change(&self.replica, remote, PositionChange::Remove).await {
             Ok(_) if progress.waiting_since_ms.is_some() || progress.resend_from_ms.is_some() => {
-                self.metrics
-                    .skipped_spans
-                    .get_or_create(&ReceiverLabel { remote_name: remote.clone() })
-                    .inc();
+                self.metrics.count_discarded(remote, lost_samples);
                 let unsent_since = progress.waiting_since_ms.map(TimestampMs).map(format_time);
                 warn!(%shard, remote, unsent_since, "receiver removed; its unsent samples are skipped");
             }
@@ -202,7 +214,7 @@ impl ShardSending {
     }
 
     /// Returns the status of each replica of a shard; `None` for one that does not answer.
-    pub(super) async fn ask_replicas(&self, shard: ShardId) -> Vec<Option<GroupStatus>> {
+    async fn ask_replicas(&self, shard: ShardId) -> Vec<Option<GroupStatus>> {
         let nodes =
             self.feed.state().shard_map.shards.get(&shard).map(|placement| placement.replicas.clone());
         join_all(nodes.unwrap_or_default().into_iter().map(|node| self.ask_replica(shard, node))).await

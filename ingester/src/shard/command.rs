@@ -123,7 +123,7 @@ pub(crate) enum ShardCommand {
         /// Shard that receives the slots.
         to: ShardId,
     },
-    /// Changes the position of a receiver of remote write from storage.
+    /// Changes the position of a receiver of remote write.
     Position { receiver: String, change: PositionChange },
     /// Limits the series that are added from here on.
     Limit {

@@ -1,14 +1,15 @@
-//! What a shard still has to send to each receiver of remote write from storage. Part of its replicated state.
+//! What a shard still has to send to each receiver of remote write. Part of its replicated state.
 //!
 //! 1. Apply adds every sample that it stores to the *waiting* spans of each receiver.
 //! 2. [`PositionChange::Begin`] makes those a *round*, which gets no further samples.
-//! 3. [`PositionChange::Advance`] moves through the round in order of sample time, and ends it.
+//! 3. [`PositionChange::Advance`] moves through the round in order of sample time, and ends it. [`PositionChange::Mark`] notes the steps in between.
 //!
 //! So a stored sample is always waiting, ahead in a round, or answered by the receiver, unless its span is noted as skipped.
 //! A *resend* is a second round beside these, over all series, which an operator has asked for.
 //! The bytes are specified in `docs/formats/shard-log.md`.
 
 mod counts;
+mod marks;
 mod orders;
 mod skipped;
 
@@ -21,6 +22,7 @@ use model::{TimeRange, TimeRanges, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::counts::UrlHash;
+pub(crate) use self::marks::SliceMark;
 use self::skipped::SkippedSpans;
 use super::unsent::{UnsentSpans, read_numbers, write_numbers};
 
@@ -28,11 +30,13 @@ use super::unsent::{UnsentSpans, read_numbers, write_numbers};
 const SPARE_SERIES: usize = 10_000;
 
 /// The content of a log entry about one receiver.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum PositionChange {
     /// The receiver gets what is stored from here on.
     Add,
+    /// Like `Add`, but the receiver also gets what the one with this name lacks.
+    Inherit(String),
     /// Forgets the receiver, and what it lacks.
     Remove,
     /// Begins a round with the waiting samples, unless one is under way.
@@ -44,6 +48,14 @@ pub(crate) enum PositionChange {
         /// The time at which it continues; `None` ends it.
         next_ms: Option<TimestampMs>,
         /// The first and last time of the samples of this part that the receiver did not get.
+        skipped: Option<(TimestampMs, TimestampMs)>,
+    },
+    /// A batch of requests is about to be sent.
+    Mark {
+        /// As in `Advance`.
+        round: u64,
+        mark: SliceMark,
+        /// The first and last time of the samples of its slice that the receiver has refused so far.
         skipped: Option<(TimestampMs, TimestampMs)>,
     },
     /// Sends all samples between two times again, together with the rest of an earlier resend.
@@ -70,6 +82,8 @@ pub(crate) struct SendRound {
     pub(crate) spans: Arc<UnsentSpans>,
     /// The times that an operator has given up.
     pub(crate) skips: TimeRanges,
+    /// How far the samples from `next_ms` on are done.
+    pub(crate) mark: Option<SliceMark>,
 }
 
 impl SendRound {
@@ -81,15 +95,21 @@ impl SendRound {
     fn read(input: &mut dyn Read) -> io::Result<Self> {
         let [index, next_ms] = read_numbers(input)?;
         let spans = Arc::new(UnsentSpans::read(input)?);
-        Ok(Self { index: index as u64, next_ms: TimestampMs(next_ms), spans, skips: TimeRanges::default() })
+        Ok(Self {
+            index: index as u64,
+            next_ms: TimestampMs(next_ms),
+            spans,
+            skips: TimeRanges::default(),
+            mark: None,
+        })
     }
 }
 
 /// The position of one receiver.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SendPosition {
     pub(crate) round: Option<SendRound>,
-    waiting: Option<UnsentSpans>,
+    pub(crate) waiting: Option<UnsentSpans>,
     /// Become the [`SendRound::skips`] of the waiting samples.
     waiting_skips: TimeRanges,
     pub(crate) resend: Option<SendRound>,
@@ -113,11 +133,32 @@ impl SendPosition {
         oldest.map(|spans| spans.since_ms)
     }
 
+    /// Returns the time of the next sample to send, late ones and resends aside; `TimestampMs::MAX` if there is none.
+    pub(crate) fn next_in_order_ms(&self) -> TimestampMs {
+        match (&self.round, &self.waiting) {
+            (Some(round), _) => round.next_ms.max(round.spans.first_in_order_ms()),
+            (None, waiting) => waiting.as_ref().map_or(TimestampMs::MAX, UnsentSpans::first_in_order_ms),
+        }
+    }
+
+    /// Returns a time before which no sample is due; `TimestampMs::MAX` if none is.
+    pub(crate) fn first_due_ms(&self) -> TimestampMs {
+        let rounds =
+            self.round.iter().chain(&self.resend).map(|round| round.next_ms.max(round.spans.first_ms()));
+        rounds.chain(self.waiting.as_ref().map(UnsentSpans::first_ms)).min().unwrap_or(TimestampMs::MAX)
+    }
+
+    /// Returns about how many samples wait, or are in the round.
+    pub(crate) fn count_samples(&self) -> u64 {
+        self.round.iter().map(|round| &*round.spans).chain(&self.waiting).map(|spans| spans.samples).sum()
+    }
+
     fn begin_round(&mut self, index: u64) {
         if self.round.is_none() {
             let spans = self.waiting.take().map(Arc::new);
             let skips = std::mem::take(&mut self.waiting_skips);
-            self.round = spans.map(|spans| SendRound { index, next_ms: TimestampMs::MIN, spans, skips });
+            self.round =
+                spans.map(|spans| SendRound { index, next_ms: TimestampMs::MIN, spans, skips, mark: None });
         }
     }
 
@@ -125,7 +166,7 @@ impl SendPosition {
         let is_resend = self.resend.as_ref().is_some_and(|resend| resend.index == index);
         let slot = if is_resend { &mut self.resend } else { &mut self.round };
         let Some(round) = slot.take_if(|round| round.index == index) else { return };
-        *slot = next_ms.map(|next_ms| SendRound { next_ms: next_ms.max(round.next_ms), ..round });
+        *slot = next_ms.map(|next_ms| SendRound { next_ms: next_ms.max(round.next_ms), mark: None, ..round });
         if let Some(times) = skipped {
             self.skipped.insert(times);
         }
@@ -163,7 +204,11 @@ impl SendPositions {
     pub(crate) fn apply(&mut self, index: u64, receiver: String, change: PositionChange) {
         match (change, self.0.get_mut(&receiver)) {
             (PositionChange::Add, None) => drop(self.0.insert(receiver, SendPosition::default())),
-            (PositionChange::Add, Some(_)) | (_, None) => {}
+            (PositionChange::Inherit(from), None) => {
+                let position = self.0.get(&from).cloned().unwrap_or_default();
+                self.0.insert(receiver, position);
+            }
+            (PositionChange::Add | PositionChange::Inherit(_), Some(_)) | (_, None) => {}
             (PositionChange::Remove, Some(_)) => drop(self.0.remove(&receiver)),
             (PositionChange::Begin, Some(position)) => position.begin_round(index),
             (PositionChange::Resend(start, end), Some(position)) => {
@@ -175,6 +220,9 @@ impl SendPositions {
             (PositionChange::SeparateSkips, Some(position)) => position.skipped.is_separate = true,
             (PositionChange::Acknowledge(start, end), Some(position)) => {
                 position.skipped.remove(TimeRange::new(start, end));
+            }
+            (PositionChange::Mark { round, mark, skipped }, Some(position)) => {
+                position.set_mark(round, mark, skipped.map(|(start, end)| TimeRange::new(start, end)));
             }
             (PositionChange::Advance { round, next_ms, skipped }, Some(position)) => {
                 position.advance(round, next_ms, skipped.map(|(start, end)| TimeRange::new(start, end)));

@@ -99,7 +99,7 @@ pub(crate) async fn prepare_entry(
             replica.group.propose(ShardCommand::StrictRules.encode()).await?;
         }
     }
-    receivers.add_positions(replica).await?;
+    receivers.add_positions(replica, &feed.state()).await?;
     replica.group.now_ms().await
 }
 

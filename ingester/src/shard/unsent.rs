@@ -12,7 +12,7 @@ use model::{TimeRange, TimestampMs};
 const NO_TIMES: TimeRange = TimeRange { start: TimestampMs::MAX, end: TimestampMs::MIN };
 
 /// A superset of the samples that were stored since some entry of the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct UnsentSpans {
     /// The leader's clock when the first of them was stored.
     pub(crate) since_ms: TimestampMs,
@@ -22,7 +22,23 @@ pub(crate) struct UnsentSpans {
     out_of_order: HashMap<u64, TimeRange>,
     /// The times of the samples for which the tables had no room. It counts for every series.
     overflow: TimeRange,
+    /// The earliest time of `in_order` and `overflow`.
+    first_in_order_ms: TimestampMs,
+    /// The earliest time of `out_of_order`.
+    first_late_ms: TimestampMs,
+    /// How many samples were added, for metrics and the pace of rounds. Snapshots lack it, so a span from one counts as one sample.
+    pub(crate) samples: u64,
 }
+
+impl PartialEq for UnsentSpans {
+    /// Compares what a snapshot has.
+    fn eq(&self, other: &Self) -> bool {
+        (self.since_ms, &self.in_order, &self.out_of_order, self.overflow)
+            == (other.since_ms, &other.in_order, &other.out_of_order, other.overflow)
+    }
+}
+
+impl Eq for UnsentSpans {}
 
 /// Returns the smallest range that covers two others.
 pub(crate) fn cover(one: TimeRange, other: TimeRange) -> TimeRange {
@@ -31,12 +47,20 @@ pub(crate) fn cover(one: TimeRange, other: TimeRange) -> TimeRange {
 
 impl UnsentSpans {
     pub(crate) fn new(since_ms: TimestampMs) -> Self {
-        Self { since_ms, in_order: HashMap::new(), out_of_order: HashMap::new(), overflow: NO_TIMES }
+        Self {
+            since_ms,
+            in_order: HashMap::new(),
+            out_of_order: HashMap::new(),
+            overflow: NO_TIMES,
+            first_in_order_ms: TimestampMs::MAX,
+            first_late_ms: TimestampMs::MAX,
+            samples: 0,
+        }
     }
 
     /// Returns the spans in which every series has the same times. When those were stored is not known.
     pub(crate) fn for_all_series(times: TimeRange) -> Self {
-        Self { overflow: times, ..Self::new(TimestampMs::ZERO) }
+        Self { overflow: times, first_in_order_ms: times.start, ..Self::new(TimestampMs::ZERO) }
     }
 
     /// Adds samples. Neither table grows beyond `series_max`.
@@ -49,7 +73,45 @@ impl UnsentSpans {
                 table.get_mut(&sample.series_hash).unwrap_or(&mut self.overflow)
             };
             *span = cover(*span, TimeRange::new(sample.time_ms, sample.time_ms));
+            let first_ms =
+                if sample.is_out_of_order { &mut self.first_late_ms } else { &mut self.first_in_order_ms };
+            *first_ms = sample.time_ms.min(*first_ms);
         }
+        self.samples += samples.len() as u64;
+    }
+
+    /// Returns the earliest time of the samples that came in order; `TimestampMs::MAX` if there is none.
+    pub(crate) fn first_in_order_ms(&self) -> TimestampMs {
+        self.first_in_order_ms
+    }
+
+    /// Returns the earliest time of all samples.
+    pub(crate) fn first_ms(&self) -> TimestampMs {
+        self.first_in_order_ms.min(self.first_late_ms)
+    }
+
+    /// Returns the span of the samples of one series that came in order.
+    pub(crate) fn in_order(&self, hash: u64) -> Option<TimeRange> {
+        self.in_order.get(&hash).copied()
+    }
+
+    /// Returns whether a sample is only here because its series has had one out of order.
+    pub(crate) fn is_late(&self, hash: u64, time_ms: TimestampMs) -> bool {
+        self.out_of_order.get(&hash).is_some_and(|span| span.contains(time_ms))
+            && !self.in_order(hash).is_some_and(|span| span.contains(time_ms))
+    }
+
+    /// Returns some series with the time of their first sample in order. They are not in `earlier`, unless all are.
+    pub(crate) fn pick_series(&self, earlier: &Self, count_max: usize) -> Vec<(u64, TimestampMs)> {
+        let all = self.in_order.iter().map(|(hash, span)| (*hash, span.start));
+        let new = all.clone().filter(|(hash, _)| earlier.in_order(*hash).is_none());
+        let picked: Vec<_> = new.take(count_max).collect();
+        if picked.is_empty() { all.take(count_max).collect() } else { picked }
+    }
+
+    /// Returns at least how many samples lie in a range: one for each span that reaches into it. CPU-bound.
+    pub(crate) fn count_within(&self, range: TimeRange) -> u64 {
+        self.list_within(range).count() as u64
     }
 
     /// Iterates over the spans of one series within a range. They may overlap.
@@ -60,8 +122,12 @@ impl UnsentSpans {
 
     /// Returns the first and last unsent time within a range. CPU-bound.
     pub(crate) fn extent_within(&self, range: TimeRange) -> Option<TimeRange> {
+        self.list_within(range).reduce(cover)
+    }
+
+    fn list_within(&self, range: TimeRange) -> impl Iterator<Item = TimeRange> {
         let spans = self.in_order.values().chain(self.out_of_order.values()).chain([&self.overflow]);
-        spans.map(|span| span.intersect(&range)).filter(|span| !span.is_empty()).reduce(cover)
+        spans.map(move |span| span.intersect(&range)).filter(|span| !span.is_empty())
     }
 
     /// Writes them for a snapshot.
@@ -90,6 +156,11 @@ impl UnsentSpans {
                 table.insert(hash as u64, TimeRange::from_ms(start_ms, end_ms));
             }
         }
+        let find_first = |table: &HashMap<u64, TimeRange>| table.values().map(|span| span.start).min();
+        unsent.first_in_order_ms =
+            find_first(&unsent.in_order).into_iter().fold(unsent.overflow.start, Ord::min);
+        unsent.first_late_ms = find_first(&unsent.out_of_order).unwrap_or(TimestampMs::MAX);
+        unsent.samples = (unsent.in_order.len() + unsent.out_of_order.len()) as u64;
         Ok(unsent)
     }
 }

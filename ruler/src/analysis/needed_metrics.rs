@@ -13,7 +13,7 @@ use crate::analysis::inputs::find_exact_name;
 /// How many metrics of one rule are looked up.
 const METRICS_MAX: usize = 100;
 /// Metrics that Norn writes only during trouble, or while a feature is in use. The chart's own rules read all but the first two.
-const OPTIONAL_METRICS: [&str; 10] = [
+const OPTIONAL_METRICS: [&str; 11] = [
     "ALERTS",
     "ALERTS_FOR_STATE",
     "norn_discovery_failing",
@@ -23,6 +23,7 @@ const OPTIONAL_METRICS: [&str; 10] = [
     "norn_limit_series",
     "norn_limit_series_max",
     "norn_remote_write_behind_seconds",
+    "prometheus_remote_storage_samples_dropped_total",
     "prometheus_remote_storage_shards",
 ];
 

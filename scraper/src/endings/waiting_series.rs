@@ -1,6 +1,6 @@
 //! The series of removed targets that wait for their staleness markers, and which of them this process has continued.
 //!
-//! An agent has no shards to ask, and the shards of a cluster may not have the newest samples yet.
+//! The shards may not have the newest samples yet.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

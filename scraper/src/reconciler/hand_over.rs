@@ -111,9 +111,6 @@ pub(crate) async fn find_missed_scrape(
     status: &TargetStatus,
     schedule: ScrapeSchedule,
 ) -> Option<OwnedSemaphorePermit> {
-    if !shared.stores_samples {
-        return None;
-    }
     let permit = shared.make_ups.clone().acquire_owned().await.expect("the semaphore is never closed");
     let now_ms = TimestampMs::now();
     let external = session::omitted_labels(&shared.session.state(), now_ms);

@@ -64,6 +64,7 @@ impl TargetProgress {
 pub(crate) struct ProgressService {
     pub(crate) session: Arc<ClusterSession>,
     pub(crate) board: Arc<StatusBoard>,
+    pub(crate) started_ms: model::TimestampMs,
 }
 
 #[tonic::async_trait]
@@ -78,6 +79,7 @@ impl ScrapeProgress for ProgressService {
             is_starting: !targets.is_complete || self.session.membership().is_none(),
             behind_targets: 0,
             backlog_ms: 0,
+            started_ms: Some(self.started_ms.0),
         };
         let now = Instant::now();
         for status in targets.active.values() {

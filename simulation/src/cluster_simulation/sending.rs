@@ -1,4 +1,4 @@
-//! Remote write from storage: whatever happens meanwhile, the receiver has every sample in the end.
+//! Remote write: whatever happens meanwhile, the receiver has every sample in the end.
 //!
 //! 1. The link to the receiver is cut for at least three windows. All ingesters lose power, one loses its disk, a shard splits, and
 //!    late samples arrive.

@@ -94,7 +94,18 @@ tests:
         exp_alerts:
           - exp_labels: {job: norn, container: standalone, cluster: edge, severity: critical}
             exp_annotations: {summary: "The spoke edge sends nothing: its alerts resolve, and no new one fires"}
-  - name: one of two sites that send from storage falls silent
+  - name: a spoke has dropped samples
+    interval: 1m
+    input_series:
+      - {series: 'prometheus_remote_storage_samples_dropped_total{url="hub",job="norn",container="standalone",cluster="edge",pod="a"}', values: 0x5 9x5}
+      - {series: 'prometheus_remote_storage_samples_dropped_total{url="hub",job="norn",container="standalone",cluster="shop",pod="a"}', values: 0x10}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: NornSpokeDroppedSamples
+        exp_alerts:
+          - exp_labels: {job: norn, container: standalone, cluster: edge, severity: warning}
+            exp_annotations: {summary: "The spoke edge has given up samples that it could not send"}
+  - name: one of two sites of 0.9.0 that send from storage falls silent
     interval: 1m
     input_series:
       - {series: 'norn_remote_write_behind_seconds{remote_name="hub",shard="1",job="norn",container="standalone",cluster="edge",pod="a"}', values: 0x10}

@@ -322,7 +322,7 @@ function Shards({ told }: { told: Cluster }) {
   );
 }
 
-/** How far each shard has sent to the receivers of remote write from storage, by its most current replica. */
+/** How far each shard has sent to the receivers of remote write, by its most current replica. */
 function Receivers({ shards }: { shards: Shard[] }) {
   const rows = shards.flatMap(({ shard, replicas }) => {
     const [newest] = [...replicas].sort((a, b) => (b.appliedIndex ?? 0) - (a.appliedIndex ?? 0));
@@ -336,8 +336,8 @@ function Receivers({ shards }: { shards: Shard[] }) {
     { title: 'Skipped', cell: ({ skipped }) => (skipped ? <Pill tone="warn">{`${time(skipped[0])} to ${time(skipped[1])}`}</Pill> : 'nothing') },
   ];
   return (
-    <Card title="Remote write from storage">
-      <DataTable label="Remote write from storage" rows={rows} columns={columns} id={(row) => `${row.shard} ${row.name}`} />
+    <Card title="Remote write">
+      <DataTable label="Remote write" rows={rows} columns={columns} id={(row) => `${row.shard} ${row.name}`} />
     </Card>
   );
 }

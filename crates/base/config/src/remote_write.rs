@@ -1,17 +1,17 @@
-//! `remote_write`: other systems that receive the scraped samples.
+//! `remote_write`: other systems that receive the stored samples.
 
 use std::collections::{BTreeMap, HashSet};
 
+use model::LabelSet;
 use model::labels::quote;
 
-use crate::ValueSources;
 use crate::check::{ConfigErrors, KeyPath, SpannedText};
 use crate::global::ScrapeDefaults;
 use crate::http_client::{self, HttpClient};
 use crate::http_url::HttpUrl;
 use crate::relabel::{self, RelabelRule};
 use crate::schema::Section;
-use crate::{headers, raw};
+use crate::{HttpAuthentication, SecretSource, ValueSources, headers, raw};
 
 /// Error for setting the header `Authorization` directly.
 pub(crate) const AUTHORIZATION_ELSEWHERE: &str =
@@ -20,7 +20,7 @@ pub(crate) const AUTHORIZATION_ELSEWHERE: &str =
 const METADATA_INTERVAL_MS: u64 = 60_000;
 /// The maximum number of connections per receiver.
 const SHARDS_MAX: u64 = 1_000;
-/// The maximum of `capacity`, and of the samples of one request.
+/// The maximum number of samples in one request.
 const SAMPLES_MAX: u64 = 1_000_000;
 
 /// Version of the protocol.
@@ -36,12 +36,10 @@ pub enum RemoteWriteMessage {
 /// A validated entry of `remote_write`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteWrite {
-    /// Unique; shown in metrics and logs.
+    /// Unique; the shards keep its position under it, and metrics and logs show it. By default it is made from the URL.
     pub name: String,
     /// URL of the remote-write endpoint.
     pub url: HttpUrl,
-    /// Whether ingesters send what they have stored, instead of scrapers and rulers from a queue.
-    pub is_from_storage: bool,
     /// Protocol version to send.
     pub message: RemoteWriteMessage,
     /// How long one request may take.
@@ -60,15 +58,13 @@ pub struct RemoteWrite {
     pub metadata_interval_ms: u64,
     /// Settings of the HTTP client.
     pub http: HttpClient,
-    /// Settings of the send queue.
+    /// The size and timing of requests.
     pub queue: RemoteWriteQueue,
 }
 
-/// Size and timing of the send queue.
+/// The keys of `queue_config` that have an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteWriteQueue {
-    /// The queue has room for at least this many samples per connection.
-    pub capacity: usize,
     /// The maximum number of connections.
     pub shards_max: usize,
     /// The maximum number of samples per request.
@@ -79,8 +75,6 @@ pub struct RemoteWriteQueue {
     pub backoff_min_ms: u64,
     /// The longest pause.
     pub backoff_max_ms: u64,
-    /// Whether samples are sent again after status 429.
-    pub retries_429: bool,
     /// How old samples may become before they are dropped; 0 for no limit.
     pub age_max_ms: u64,
 }
@@ -88,15 +82,60 @@ pub struct RemoteWriteQueue {
 impl Default for RemoteWriteQueue {
     fn default() -> Self {
         Self {
-            capacity: 10_000,
             shards_max: 50,
             samples_per_send_max: 2_000,
             batch_deadline_ms: 5_000,
             backoff_min_ms: 30,
             backoff_max_ms: 5_000,
-            retries_429: false,
             age_max_ms: 0,
         }
+    }
+}
+
+impl RemoteWrite {
+    /// Returns the URL from which a name was made; `None` if the configuration gave the name.
+    pub fn find_url_in_name(name: &str) -> Option<&str> {
+        name.split('#').next().filter(|url| url.starts_with("http://") || url.starts_with("https://"))
+    }
+
+    /// Returns the URL without its user, password and query, which may be secrets.
+    fn plain_url(&self) -> String {
+        self.url.to_string().split('?').next().unwrap_or_default().to_owned()
+    }
+
+    /// Returns a hash of what tells receivers with one URL apart: the tenant that they write to, and the series that they get.
+    /// Every release must compute the same, since positions are stored under it.
+    fn hash_destination(&self) -> u32 {
+        let mut parts = vec![self.url.path_and_query.clone()];
+        parts.extend(self.url.user.iter().map(|user| user.name.clone()));
+        if let Some(HttpAuthentication::Basic { username: SecretSource::Inline(name), .. }) =
+            &self.http.authentication
+        {
+            parts.push(name.expose().to_owned());
+        }
+        parts.extend(self.headers.iter().map(|(name, value)| format!("{name}: {value}")));
+        for rule in &self.relabel {
+            parts.extend(rule.source_labels.iter().cloned());
+            let texts = [rule.action.as_str(), rule.regex.as_str(), &rule.target_label, &rule.replacement];
+            parts.extend(texts.map(str::to_owned));
+        }
+        LabelSet::from_pairs([("destination", parts.join("\n"))]).stable_hash() as u32
+    }
+}
+
+/// Names the receivers without a name after their URLs. Their order has no effect, unless two write the same series to the same place.
+fn name_by_url(receivers: &mut [RemoteWrite], names: &mut HashSet<String>) {
+    let unnamed = receivers.iter().filter(|receiver| receiver.name.is_empty());
+    let urls: Vec<String> = unnamed.map(RemoteWrite::plain_url).collect();
+    for receiver in receivers.iter_mut().filter(|receiver| receiver.name.is_empty()) {
+        let mut name = receiver.plain_url();
+        if urls.iter().filter(|url| **url == name).count() > 1 {
+            name = format!("{name}#{:08x}", receiver.hash_destination());
+        }
+        while !names.insert(name.clone()) {
+            name.push('#');
+        }
+        receiver.name = name;
     }
 }
 
@@ -110,23 +149,21 @@ pub(crate) fn build_all(
     let mut names = HashSet::new();
     let mut built = Vec::new();
     let section = KeyPath::root().key("remote_write");
-    for (index, (path, raw)) in
-        errors.items(&section, raw, "remote write config section").into_iter().enumerate()
-    {
-        let Some(remote) = build(raw, index, global, &path, sources, errors) else { continue };
-        if !names.insert(remote.name.clone()) {
+    for (path, raw) in errors.items(&section, raw, "remote write config section") {
+        let Some(remote) = build(raw, global, &path, sources, errors) else { continue };
+        if !remote.name.is_empty() && !names.insert(remote.name.clone()) {
             let name = quote(&remote.name);
             errors
                 .add(&path.key("name"), format!("found multiple remote write configs with job name {name}"));
         }
         built.push(remote);
     }
+    name_by_url(&mut built, &mut names);
     built
 }
 
 fn build(
     mut raw: raw::RemoteWrite,
-    index: usize,
     global: &ScrapeDefaults,
     path: &KeyPath,
     sources: ValueSources<'_>,
@@ -149,22 +186,9 @@ fn build(
     });
     let metadata = raw.metadata_config.unwrap_or_default();
     metadata.report(&path.key("metadata_config"), errors);
-    let name = raw.name.map(|name| name.value).filter(|name| !name.is_empty());
-    let is_from_storage = raw.from_storage.unwrap_or(false);
-    if is_from_storage && name.is_none() {
-        errors.add(
-            &path.key("from_storage"),
-            "the receiver needs a name, under which the shards keep its position",
-        );
-    }
-    if is_from_storage && raw.send_exemplars == Some(true) {
-        errors
-            .add(&path.key("send_exemplars"), "from_storage cannot send exemplars, because blocks have none");
-    }
     Some(RemoteWrite {
-        name: name.unwrap_or_else(|| format!("{index}")),
+        name: raw.name.map(|name| name.value).unwrap_or_default(),
         url: url?,
-        is_from_storage,
         message: message.unwrap_or_default(),
         timeout_ms: errors
             .duration(&path.key("remote_timeout"), raw.remote_timeout.as_ref())
@@ -177,7 +201,8 @@ fn build(
             errors,
         ),
         sends_exemplars: raw.send_exemplars.unwrap_or(false),
-        sends_histograms: raw.send_native_histograms.unwrap_or(is_from_storage),
+        // This default is all that `from_storage` changes.
+        sends_histograms: raw.send_native_histograms.or(raw.from_storage).unwrap_or(false),
         sends_metadata: metadata.send.unwrap_or(true),
         metadata_interval_ms: errors
             .duration(&path.key("metadata_config").key("send_interval"), metadata.send_interval.as_ref())
@@ -199,7 +224,6 @@ fn queue(raw: raw::Queue, path: &KeyPath, errors: &mut ConfigErrors) -> RemoteWr
             default
         }
     };
-    let capacity = count("capacity", raw.capacity, default.capacity, SAMPLES_MAX);
     let shards_max = count("max_shards", raw.max_shards, default.shards_max, SHARDS_MAX);
     let per_send = raw.max_samples_per_send;
     let samples_per_send_max =
@@ -208,7 +232,6 @@ fn queue(raw: raw::Queue, path: &KeyPath, errors: &mut ConfigErrors) -> RemoteWr
         errors.duration(&path.key(key), value).unwrap_or(default)
     };
     RemoteWriteQueue {
-        capacity,
         shards_max,
         samples_per_send_max,
         batch_deadline_ms: duration(
@@ -218,7 +241,6 @@ fn queue(raw: raw::Queue, path: &KeyPath, errors: &mut ConfigErrors) -> RemoteWr
         ),
         backoff_min_ms: duration("min_backoff", raw.min_backoff.as_ref(), default.backoff_min_ms),
         backoff_max_ms: duration("max_backoff", raw.max_backoff.as_ref(), default.backoff_max_ms),
-        retries_429: raw.retry_on_http_429.unwrap_or(false),
         age_max_ms: duration("sample_age_limit", raw.sample_age_limit.as_ref(), default.age_max_ms),
     }
 }

@@ -34,6 +34,8 @@ impl ClusterLevel {
     pub const SILENCE_EVICTION: Self = Self(10);
     /// Since this level every notifier ends an acknowledgement when its alerts have resolved.
     pub const ACKNOWLEDGEMENTS: Self = Self(10);
+    /// Since this level a position of remote write marks the requests that are under way, and can pass to another name.
+    pub const SEND_MARKS: Self = Self(11);
 }
 
 /// Levels that change the effect of a command. They stay for good, since old logs must replay into the same state.

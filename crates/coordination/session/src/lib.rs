@@ -36,6 +36,7 @@ mod replica_survey;
 mod room_reports;
 mod sample_changes;
 mod sample_times;
+mod shard_metadata;
 mod shard_reads;
 mod shared_settings;
 mod state_stream;

@@ -179,6 +179,18 @@ impl Head {
         Ok(found)
     }
 
+    /// Returns the exemplars that were stored since an earlier call, from old to new, and the number to pass to the next call.
+    /// The first call passes 0.
+    pub fn exemplars_since(&self, appended: u64) -> (Vec<(LabelSet, model::Exemplar)>, u64) {
+        let state = self.state.read();
+        (state.exemplars.appended_since(appended), state.exemplars.stats().appended)
+    }
+
+    /// Returns the memory of the metadata, which shows cheaply that some was added.
+    pub fn metadata_bytes(&self) -> usize {
+        self.state.read().metadata.size_bytes()
+    }
+
     /// Returns metadata of one family or of all, families in order.
     pub fn metadata(&self, family: Option<&str>) -> Vec<MetricMetadata> {
         self.state.read().metadata.get(family)

@@ -8,10 +8,10 @@ use model::{Exemplar, LabelSet, MetricMetadata, MetricType, SampleValue, Timesta
 use prost::Message as _;
 use proto::convert::histogram_to_prometheus;
 
-use crate::lanes::{RemoteItem, RemoteValue};
+use crate::{RemoteItem, RemoteValue};
 
 /// Metadata of metric families, by name.
-pub(super) type MetadataByFamily = HashMap<String, MetricMetadata>;
+pub type MetadataByFamily = HashMap<String, MetricMetadata>;
 
 /// The metric that probes name.
 const PROBE_METRIC: &str = "norn_remote_write_probe";
@@ -31,23 +31,15 @@ impl ProbeForm {
     pub(super) const ALL: [Self; 3] = [Self::Metadata, Self::Empty, Self::Series];
 }
 
-/// Writes a request.
+/// Writes a request, in which adjacent items of a series share their labels. Only 2.0 carries metadata with them.
 pub(super) fn request(
     message: RemoteWriteMessage,
     items: &[RemoteItem],
     families: &MetadataByFamily,
 ) -> Vec<u8> {
     match message {
-        RemoteWriteMessage::V1 => first(items.chunks(1)),
+        RemoteWriteMessage::V1 => first(items),
         RemoteWriteMessage::V2 => second(items, families),
-    }
-}
-
-/// Writes a request without metadata, in which adjacent samples of a series share their labels in both versions.
-pub(super) fn series_request(message: RemoteWriteMessage, items: &[RemoteItem]) -> Vec<u8> {
-    match message {
-        RemoteWriteMessage::V1 => first(groups(items).into_iter()),
-        RemoteWriteMessage::V2 => second(items, &MetadataByFamily::new()),
     }
 }
 
@@ -62,32 +54,15 @@ pub(super) fn probe(message: RemoteWriteMessage, form: ProbeForm) -> Vec<u8> {
         }]),
         (RemoteWriteMessage::V1, ProbeForm::Series) => {
             let mut series = Vec::new();
-            labels(&mut series, &LabelSet::from_pairs([("__name__", PROBE_METRIC)]), &mut Vec::new());
+            labels(&mut series, &LabelSet::from_pairs([("__name__", PROBE_METRIC)]));
             let mut out = Vec::new();
             bytes(&mut out, 1, &series);
             out
         }
         (RemoteWriteMessage::V1, ProbeForm::Empty) | (RemoteWriteMessage::V2, _) => {
-            series_request(message, &[])
+            request(message, &[], &MetadataByFamily::new())
         }
     }
-}
-
-/// Drops items that the protocol version cannot carry, and returns their number: in 1.0, histograms with custom
-/// buckets; in 2.0, exemplars without a sample of their series.
-pub(super) fn retain_sendable(message: RemoteWriteMessage, items: &mut Vec<RemoteItem>) -> usize {
-    let before = items.len();
-    match message {
-        RemoteWriteMessage::V1 => items.retain(|item| !has_custom_buckets(&item.what)),
-        RemoteWriteMessage::V2 => {
-            let groups = groups(items);
-            if groups.iter().any(|group| kind(&group[0].what).is_none()) {
-                let has_sample = |group: &&&[RemoteItem]| kind(&group[0].what).is_some();
-                *items = groups.iter().filter(has_sample).flat_map(|group| group.iter().cloned()).collect();
-            }
-        }
-    }
-    before - items.len()
 }
 
 pub(super) fn has_custom_buckets(what: &RemoteValue) -> bool {
@@ -110,13 +85,13 @@ fn kind(what: &RemoteValue) -> Option<SampleKind> {
 }
 
 /// Splits items into those that make one series each: samples of one kind, and then exemplars.
-fn groups(items: &[RemoteItem]) -> Vec<&[RemoteItem]> {
+fn groups(items: &[RemoteItem]) -> impl Iterator<Item = &[RemoteItem]> {
     let is_together = |before: &RemoteItem, next: &RemoteItem| {
         let of_before = kind(&before.what);
         let of_next = kind(&next.what);
         before.labels == next.labels && (of_next.is_none() || of_before == of_next)
     };
-    items.chunk_by(is_together).collect()
+    items.chunk_by(is_together)
 }
 
 /// Writes a 1.0 request that holds only metadata.
@@ -161,14 +136,13 @@ fn bytes(out: &mut Vec<u8>, number: u64, value: &[u8]) {
     push_bytes(out, value);
 }
 
-fn first<'a>(groups: impl Iterator<Item = &'a [RemoteItem]>) -> Vec<u8> {
+fn first(items: &[RemoteItem]) -> Vec<u8> {
     let mut out = Vec::new();
     let mut series = Vec::new();
     let mut part = Vec::new();
-    let mut label = Vec::new();
-    for group in groups {
+    for group in groups(items) {
         series.clear();
-        labels(&mut series, &group[0].labels, &mut label);
+        labels(&mut series, &group[0].labels);
         for item in group {
             part.clear();
             let number = match &item.what {
@@ -181,7 +155,7 @@ fn first<'a>(groups: impl Iterator<Item = &'a [RemoteItem]>) -> Vec<u8> {
                     4
                 }
                 RemoteValue::Exemplar(exemplar) => {
-                    labels(&mut part, &exemplar.labels, &mut label);
+                    labels(&mut part, &exemplar.labels);
                     double(&mut part, 2, exemplar.value);
                     varint(&mut part, 3, exemplar.time_ms.0 as u64);
                     3
@@ -199,13 +173,14 @@ fn sample(out: &mut Vec<u8>, time_ms: TimestampMs, value: f64) {
     varint(out, 2, time_ms.0 as u64);
 }
 
-/// Writes the labels of 1.0. `buffer` only saves allocations.
-fn labels(out: &mut Vec<u8>, labels: &LabelSet, buffer: &mut Vec<u8>) {
+/// Writes the labels of 1.0.
+fn labels(out: &mut Vec<u8>, labels: &LabelSet) {
+    let field_bytes = |text: &str| 1 + prost::length_delimiter_len(text.len()) + text.len();
     for (name, value) in labels.iter() {
-        buffer.clear();
-        bytes(buffer, 1, name.as_bytes());
-        bytes(buffer, 2, value.as_bytes());
-        bytes(out, 1, buffer);
+        push_unsigned(out, 1 << 3 | 2);
+        push_unsigned(out, (field_bytes(name) + field_bytes(value)) as u64);
+        bytes(out, 1, name.as_bytes());
+        bytes(out, 2, value.as_bytes());
     }
 }
 
@@ -340,13 +315,13 @@ mod tests {
     fn the_first_message_is_that_of_the_protocol() {
         let bytes = request(RemoteWriteMessage::V1, &items(), &MetadataByFamily::new());
         let read = proto::prometheus::WriteRequest::decode(&*bytes).expect("it is such a message");
-        let [sample, histogram, exemplar] = &*read.timeseries else { panic!("{read:?}") };
+        let [sample, histogram] = &*read.timeseries else { panic!("{read:?}") };
         let displayed: Vec<_> = sample.labels.iter().map(|label| (&*label.name, &*label.value)).collect();
         assert_eq!(displayed, [("__name__", "up"), ("a", "b")]);
         assert_eq!((sample.samples[0].timestamp, sample.samples[0].value), (7, 1.5));
         assert_eq!((histogram.histograms[0].timestamp, histogram.histograms[0].schema), (8, 0));
         assert_eq!(
-            (exemplar.exemplars[0].labels[0].value.as_str(), exemplar.exemplars[0].timestamp),
+            (histogram.exemplars[0].labels[0].value.as_str(), histogram.exemplars[0].timestamp),
             ("x", 9)
         );
     }
@@ -364,40 +339,6 @@ mod tests {
         let expected = b"\x22\x00\x22\x08__name__\x22\x02up\x22\x01a\x22\x01b\x22\x06Is up.\x2a\x1d\
                          \x0a\x04\x01\x02\x03\x04\x12\x0d\x09\0\0\0\0\0\0\xf8\x3f\x10\x07\x18\x03\x2a\x06\x08\x02\x18\x05\x20\x00";
         assert_eq!(bytes, expected);
-    }
-
-    #[test]
-    fn an_exemplar_comes_with_a_sample_of_its_series() {
-        let items = items();
-        let histogram = |schema| {
-            let histogram = FloatHistogram { schema, ..FloatHistogram::default() };
-            let what = RemoteValue::Sample {
-                time_ms: TimestampMs(1),
-                start_ms: TimestampMs(0),
-                value: SampleValue::Histogram(Arc::new(histogram)),
-            };
-            RemoteItem { labels: LabelSet::from_pairs([("__name__", "h")]), what }
-        };
-        let exponential = histogram(2);
-        let custom = histogram(model::histogram::CUSTOM_BUCKETS_SCHEMA);
-        let other = RemoteItem { labels: LabelSet::from_pairs([("__name__", "other")]), ..items[2].clone() };
-        for (message, mut given, kept) in [
-            (RemoteWriteMessage::V2, items.clone(), items.clone()),
-            (RemoteWriteMessage::V2, vec![items[0].clone(), other.clone()], vec![items[0].clone()]),
-            (RemoteWriteMessage::V2, vec![custom.clone()], vec![custom.clone()]),
-            (
-                RemoteWriteMessage::V1,
-                vec![other.clone(), custom, exponential.clone()],
-                vec![other, exponential],
-            ),
-        ] {
-            let count = given.len();
-            assert_eq!(retain_sendable(message, &mut given), count - kept.len());
-            assert_eq!(given, kept);
-        }
-        // Floats and histograms are series of their own.
-        let sizes: Vec<usize> = groups(&items).iter().map(|group| group.len()).collect();
-        assert_eq!(sizes, [1, 2]);
     }
 
     #[test]

@@ -9,24 +9,19 @@ use http::header::{
 use http::{Method, StatusCode};
 use http_client::{HttpClientError, HttpClientSettings, HttpPool, HttpRequestHead, StreamDialer};
 use jiff::Timestamp;
-use model::{ErrorReason, MetricMetadata};
-use service::chain;
-use tracing::debug;
+use model::ErrorReason;
 
-use crate::{RemoteWriteError, encode};
+use crate::RemoteWriteError;
 
 /// The longest pause that a receiver may ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
-/// The longest response that is read, so that its connection can be kept.
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// The longest response that is read. In remote write 2.0, Prometheus answers with a line for each sample that it refuses.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// How much of it logs and alarms show.
 const SUMMARY_BYTES_MAX: usize = 256;
-/// Headers by which a receiver of 2.0 says how much it has written.
-const WRITTEN: [&str; 3] = [
-    "x-prometheus-remote-write-samples-written",
-    "x-prometheus-remote-write-histograms-written",
-    "x-prometheus-remote-write-exemplars-written",
-];
+/// Headers by which a receiver of 2.0 says how many samples it has written. A refused exemplar is no loss of a sample, so theirs is not read.
+const WRITTEN: [&str; 2] =
+    ["x-prometheus-remote-write-samples-written", "x-prometheus-remote-write-histograms-written"];
 
 /// Sends requests to one receiver.
 pub(super) struct RemoteSender {
@@ -44,15 +39,13 @@ pub(super) struct WriteResponse {
     pub(super) written: Option<u64>,
     /// Whether the body is a web page, such as that of a login or of maintenance.
     pub(super) is_page: bool,
+    /// Whether each line of the body is about samples that are out of order.
+    pub(super) is_out_of_order: bool,
     pub(super) text: String,
 }
 
 impl RemoteSender {
-    pub(super) fn new(config: RemoteWrite) -> Result<Self, RemoteWriteError> {
-        Self::dialing(config, StreamDialer::default())
-    }
-
-    pub(super) fn dialing(config: RemoteWrite, dialer: StreamDialer) -> Result<Self, RemoteWriteError> {
+    pub(super) fn new(config: RemoteWrite, dialer: StreamDialer) -> Result<Self, RemoteWriteError> {
         let to_error = |reason: String| RemoteWriteError { url: config.url.to_string(), reason };
         let mut headers = HeaderMap::new();
         for (name, value) in &config.headers {
@@ -75,19 +68,6 @@ impl RemoteSender {
         match tokio::time::timeout(timeout, self.ask(message, body)).await {
             Ok(response) => response.map_err(ErrorReason::from_cause),
             Err(_) => Err("context deadline exceeded".to_owned().into()),
-        }
-    }
-
-    /// Sends metadata once: it will be sent again anyway.
-    pub(super) async fn send_metadata(&self, metadata: &[MetricMetadata]) {
-        for part in metadata.chunks(self.config.queue.samples_per_send_max) {
-            let error = match self.send(RemoteWriteMessage::V1, &encode::metadata(part)).await {
-                Ok(response) if response.status.is_success() => continue,
-                Ok(response) => format!("{}: {}", response.status, response.text),
-                Err(error) => chain(&error),
-            };
-            debug!(remote = self.config.name, error, "metadata not sent");
-            return;
         }
     }
 
@@ -118,8 +98,11 @@ impl RemoteSender {
         let text = session.read(response, RESPONSE_BYTES_MAX).await.unwrap_or_default();
         // Some frameworks call any text HTML, even a receiver's "OK".
         let is_page = is_html && text.trim_ascii_start().starts_with(b"<");
-        let text = summarize(&String::from_utf8_lossy(&text)).to_owned();
-        Ok(WriteResponse { status, after, written: sum_of_written(&written), is_page, text })
+        let body = String::from_utf8_lossy(&text);
+        let is_out_of_order = !body.is_empty()
+            && body.lines().all(|line| line.contains("out of order") || line.contains("out-of-order"));
+        let text = summarize(&body).to_owned();
+        Ok(WriteResponse { status, after, written: sum_of_written(&written), is_page, is_out_of_order, text })
     }
 }
 
@@ -158,12 +141,9 @@ mod tests {
 
     #[test]
     fn written_is_summed_and_pauses_are_read() {
-        for (headers, expected) in [
-            (["", "", ""], None),
-            (["2", "", "1"], Some(3)),
-            (["0", "0", "0"], Some(0)),
-            (["x", "", ""], Some(0)),
-        ] {
+        for (headers, expected) in
+            [(["", ""], None), (["2", "1"], Some(3)), (["0", ""], Some(0)), (["x", ""], Some(0))]
+        {
             assert_eq!(sum_of_written(&headers.map(str::to_owned)), expected, "{headers:?}");
         }
         let now: Timestamp = "2026-12-21T01:00:00Z".parse().expect("a time");

@@ -13,13 +13,27 @@ use http::StatusCode;
 
 use crate::send::WriteResponse;
 
-/// Which failures are worth a retry. With `expects_counts`, a success of remote write 2.0 without counts is one.
+/// Why a receiver has stored nothing of a request, although it may take a part of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RetryPolicy {
-    /// Those that Prometheus retries.
-    Queued { retries_429: bool, expects_counts: bool },
-    /// Stored samples can wait until a password, a route or a limit is corrected.
-    Stored { expects_counts: bool },
+pub enum RollbackCause {
+    /// It has a newer sample of one of the series.
+    OutOfOrder,
+    /// It takes no sample that is as old as the oldest of the request.
+    TooOld,
+    /// The request is too large.
+    TooLarge,
+    /// Another fault of a sample.
+    Other,
+}
+
+/// A response that refuses samples.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct SampleRefusal {
+    pub(super) reason: String,
+    /// How many samples the receiver reports as written.
+    pub(super) written: Option<u64>,
+    /// Whether it only complains of their order.
+    pub(super) is_out_of_order: bool,
 }
 
 /// Result of a request for its samples.
@@ -28,18 +42,25 @@ pub(super) enum SendResult {
     /// The samples are stored: all, or as many as the receiver reports.
     Stored(Option<u64>),
     /// The samples are refused, except for as many as the receiver reports as written.
-    Refused(String, Option<u64>),
+    Refused(SampleRefusal),
     /// The request is refused, perhaps by a proxy, and none of it is stored.
-    NothingStored(String),
+    NothingStored(SampleRefusal),
+    /// None of the request is stored, and smaller ones may be.
+    RolledBack(String, RollbackCause),
     /// A retry may succeed; the receiver may have said when.
     Later(String, Option<Duration>),
     /// The receiver does not know this message: nothing is stored.
     UnknownMessage(String),
 }
 
-pub(super) fn judge(response: WriteResponse, message: RemoteWriteMessage, policy: RetryPolicy) -> SendResult {
-    let WriteResponse { status, after, written, is_page, text } = response;
-    let (RetryPolicy::Queued { expects_counts, .. } | RetryPolicy::Stored { expects_counts }) = policy;
+/// Judges a response. With `expects_counts`, a success of remote write 2.0 without counts is a failure.
+pub(super) fn judge(
+    response: WriteResponse,
+    message: RemoteWriteMessage,
+    expects_counts: bool,
+) -> SendResult {
+    let WriteResponse { status, after, written, is_page, is_out_of_order, text } = response;
+    let is_second = message == RemoteWriteMessage::V2;
     if status.is_success() {
         return match written {
             // No receiver answers with a page, so a proxy or a wrong URL has swallowed the samples.
@@ -48,7 +69,7 @@ pub(super) fn judge(response: WriteResponse, message: RemoteWriteMessage, policy
                 after,
             ),
             // The written counts are not specified for 1.0, and some receivers get them wrong.
-            _ if message == RemoteWriteMessage::V1 => SendResult::Stored(None),
+            _ if !is_second => SendResult::Stored(None),
             Some(_) => SendResult::Stored(written),
             None if expects_counts => wait_for_counts(status, after),
             None => {
@@ -57,30 +78,45 @@ pub(super) fn judge(response: WriteResponse, message: RemoteWriteMessage, policy
         };
     }
     let reason = format!("server returned HTTP status {status}: {text}");
-    let is_final = match (policy, status) {
-        (_, StatusCode::UNSUPPORTED_MEDIA_TYPE) if message == RemoteWriteMessage::V2 => {
-            // A proxy may answer this too. A queue cannot wait until a person has checked that.
-            return match policy {
-                RetryPolicy::Stored { expects_counts: true } => wait_for_counts(status, after),
-                _ => SendResult::UnknownMessage(reason),
-            };
+    match status {
+        // A proxy may answer this too.
+        StatusCode::UNSUPPORTED_MEDIA_TYPE if is_second && expects_counts => {
+            return wait_for_counts(status, after);
         }
-        (_, StatusCode::BAD_REQUEST | StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY) => true,
-        (RetryPolicy::Stored { .. }, _) => false,
-        (RetryPolicy::Queued { retries_429, .. }, StatusCode::TOO_MANY_REQUESTS) => !retries_429,
-        (RetryPolicy::Queued { .. }, _) => !status.is_server_error(),
-    };
+        StatusCode::UNSUPPORTED_MEDIA_TYPE if is_second => return SendResult::UnknownMessage(reason),
+        StatusCode::PAYLOAD_TOO_LARGE => return SendResult::RolledBack(reason, RollbackCause::TooLarge),
+        StatusCode::BAD_REQUEST | StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY => {}
+        // Samples can wait until a password, a route or a limit is corrected.
+        _ => return SendResult::Later(reason, after),
+    }
+    if let Some(cause) = read_rollback(&text).filter(|_| !is_second && written.is_none()) {
+        return SendResult::RolledBack(reason, cause);
+    }
     // A receiver of 2.0 must report counts also when it refuses. Proxies do not answer 409 or 422 by themselves.
-    let is_from_proxy = message == RemoteWriteMessage::V2 && (is_page || status == StatusCode::BAD_REQUEST);
-    match written {
-        _ if !is_final => SendResult::Later(reason, after),
-        // Probes cannot clear such a proxy, since it may refuse only large requests, or some contents.
-        None if is_from_proxy && matches!(policy, RetryPolicy::Stored { .. }) => {
-            SendResult::Later(format!("a refusal without counts of written samples: {reason}"), after)
+    // Probes cannot clear such a proxy, since it may refuse only large requests, or some contents.
+    if written.is_none() && is_second && (is_page || status == StatusCode::BAD_REQUEST) {
+        return SendResult::Later(format!("a refusal without counts of written samples: {reason}"), after);
+    }
+    let refusal = SampleRefusal { reason, written, is_out_of_order };
+    // No receiver answers with a page, and in 2.0 missing counts mean that nothing was written.
+    if written.is_none() && (is_page || is_second) {
+        SendResult::NothingStored(refusal)
+    } else {
+        SendResult::Refused(refusal)
+    }
+}
+
+/// Recognizes the errors at which Prometheus discards a whole request of remote write 1.0.
+///
+/// Source: Prometheus `storage/remote/write_handler.go`, and the errors in `storage/interface.go`.
+fn read_rollback(text: &str) -> Option<RollbackCause> {
+    match text {
+        "out of order sample" => Some(RollbackCause::OutOfOrder),
+        "out of bounds" | "too old sample" => Some(RollbackCause::TooOld),
+        _ if text.starts_with("out of bounds: ") || text.starts_with("duplicate sample for timestamp") => {
+            Some(RollbackCause::Other)
         }
-        // No receiver answers with a page, and in 2.0 missing counts mean that nothing was written.
-        None if is_page || message == RemoteWriteMessage::V2 => SendResult::NothingStored(reason),
-        _ => SendResult::Refused(reason, written),
+        _ => None,
     }
 }
 
@@ -100,62 +136,72 @@ mod tests {
 
     #[test]
     fn only_the_receiver_decides_about_samples() {
-        for (protocol, status, written, queued, stored) in [
-            (V1, 204, None, "all stored", "all stored"),
-            (V1, 200, Some(0), "all stored", "all stored"),
-            (V2, 204, Some(3), "3 stored", "3 stored"),
-            (V2, 204, Some(0), "0 stored", "0 stored"),
-            (V2, 200, None, "use 1.0", "use 1.0"),
-            (V2, 415, None, "use 1.0", "use 1.0"),
-            (V1, 415, None, "refused", "retry"),
-            (V2, 400, Some(2), "refused but 2", "refused but 2"),
-            (V2, 400, None, "none stored", "retry"),
-            (V2, 409, None, "none stored", "none stored"),
-            (V1, 400, None, "refused", "refused"),
-            (V1, 409, None, "refused", "refused"),
-            (V1, 401, None, "refused", "retry"),
-            (V1, 429, None, "refused", "retry"),
-            (V1, 503, None, "retry", "retry"),
+        for (protocol, status, written, expected) in [
+            (V1, 204, None, "all stored"),
+            (V1, 200, Some(0), "all stored"),
+            (V2, 204, Some(3), "3 stored"),
+            (V2, 204, Some(0), "0 stored"),
+            (V2, 200, None, "use 1.0"),
+            (V2, 415, None, "use 1.0"),
+            (V1, 415, None, "retry"),
+            (V2, 400, Some(2), "refused but 2"),
+            (V2, 400, None, "retry"),
+            (V2, 409, None, "none stored"),
+            (V1, 400, None, "refused"),
+            (V1, 409, None, "refused"),
+            (V1, 401, None, "retry"),
+            (V1, 413, None, "rolled back: TooLarge"),
+            (V1, 429, None, "retry"),
+            (V1, 503, None, "retry"),
         ] {
-            let results = describe_results(protocol, status, written, false);
-            assert_eq!(results, [queued, stored], "{protocol:?} {status} {written:?}");
+            let result = judge(respond(status, written, ""), protocol, false);
+            assert_eq!(describe(result), expected, "{protocol:?} {status} {written:?}");
         }
     }
 
     #[test]
     fn a_url_that_has_reported_counts_must_keep_reporting_them() {
-        for (protocol, status, written, queued, stored) in [
-            (V2, 204, Some(3), "3 stored", "3 stored"),
-            (V2, 200, None, "retry", "retry"),
-            (V2, 415, None, "use 1.0", "retry"),
-            (V1, 204, None, "all stored", "all stored"),
+        for (protocol, status, written, expected) in [
+            (V2, 204, Some(3), "3 stored"),
+            (V2, 200, None, "retry"),
+            (V2, 415, None, "retry"),
+            (V1, 204, None, "all stored"),
         ] {
-            let results = describe_results(protocol, status, written, true);
-            assert_eq!(results, [queued, stored], "{protocol:?} {status} {written:?}");
+            let result = judge(respond(status, written, ""), protocol, true);
+            assert_eq!(describe(result), expected, "{protocol:?} {status} {written:?}");
         }
     }
 
-    /// Returns what a response means for a queue, and for stored samples.
-    fn describe_results(
-        protocol: RemoteWriteMessage,
-        status: u16,
-        written: Option<u64>,
-        expects_counts: bool,
-    ) -> [String; 2] {
+    #[test]
+    fn only_the_words_of_prometheus_say_that_nothing_was_stored() {
+        for (text, expected) in [
+            ("out of order sample", "rolled back: OutOfOrder"),
+            ("out of bounds", "rolled back: TooOld"),
+            ("too old sample", "rolled back: TooOld"),
+            ("out of bounds: timestamp is too far in the future", "rolled back: Other"),
+            ("duplicate sample for timestamp 7; overrides not allowed", "rolled back: Other"),
+            ("failed pushing to ingester: out of order sample", "refused"),
+        ] {
+            assert_eq!(describe(judge(respond(400, None, text), V1, false)), expected, "{text}");
+        }
+    }
+
+    fn respond(status: u16, written: Option<u64>, text: &str) -> WriteResponse {
         let status = StatusCode::from_u16(status).expect("a status");
-        let queue = RetryPolicy::Queued { retries_429: false, expects_counts };
-        [queue, RetryPolicy::Stored { expects_counts }].map(|policy| {
-            let response =
-                WriteResponse { status, after: None, written, is_page: false, text: String::new() };
-            match judge(response, protocol, policy) {
-                SendResult::Stored(None) => "all stored".to_owned(),
-                SendResult::Stored(Some(count)) => format!("{count} stored"),
-                SendResult::Refused(_, None) => "refused".to_owned(),
-                SendResult::Refused(_, Some(count)) => format!("refused but {count}"),
-                SendResult::NothingStored(_) => "none stored".to_owned(),
-                SendResult::Later(..) => "retry".to_owned(),
-                SendResult::UnknownMessage(_) => "use 1.0".to_owned(),
-            }
-        })
+        let text = text.to_owned();
+        WriteResponse { status, after: None, written, is_page: false, is_out_of_order: false, text }
+    }
+
+    fn describe(result: SendResult) -> String {
+        match result {
+            SendResult::Stored(None) => "all stored".to_owned(),
+            SendResult::Stored(Some(count)) => format!("{count} stored"),
+            SendResult::Refused(SampleRefusal { written: None, .. }) => "refused".to_owned(),
+            SendResult::Refused(SampleRefusal { written: Some(count), .. }) => format!("refused but {count}"),
+            SendResult::NothingStored(_) => "none stored".to_owned(),
+            SendResult::RolledBack(_, cause) => format!("rolled back: {cause:?}"),
+            SendResult::Later(..) => "retry".to_owned(),
+            SendResult::UnknownMessage(_) => "use 1.0".to_owned(),
+        }
     }
 }

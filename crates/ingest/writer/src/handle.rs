@@ -42,16 +42,8 @@ struct HandleState {
     shard: Option<ShardId>,
     /// Has no meaning without a shard. One `Option` around both would take another word.
     reference: SeriesRef,
-    derived: Option<Box<DerivedValues>>,
-}
-
-/// What was computed from the labels and is needed again. Most series have none of it.
-#[derive(Default)]
-struct DerivedValues {
-    /// The id of the last form that altered this series, and its handle in that form.
-    altered: Option<(u64, SeriesHandle)>,
-    /// The result of [`SeriesHandle::cached_labels`].
-    labels: Option<LabelSet>,
+    /// The id of the last form that altered this series, and its handle in that form. Boxed, since most series have none.
+    altered: Option<Box<(u64, SeriesHandle)>>,
 }
 
 /// Shard of a series, and the reference within that shard.
@@ -91,7 +83,7 @@ impl SeriesHandle {
         location: Option<SeriesLocation>,
         recoveries: u32,
     ) -> Self {
-        let mut state = HandleState { shard: None, reference: SeriesRef(0), derived: None };
+        let mut state = HandleState { shard: None, reference: SeriesRef(0), altered: None };
         state.set_location(location);
         Self(Arc::new(HandleInner {
             labels,
@@ -122,12 +114,6 @@ impl SeriesHandle {
         }
     }
 
-    /// Returns the labels and keeps them in the handle, for callers that need them with every sample.
-    pub fn cached_labels(&self) -> LabelSet {
-        let mut state = self.0.state.lock();
-        state.derived.get_or_insert_default().labels.get_or_insert_with(|| self.labels()).clone()
-    }
-
     /// Returns the labels that the series had before it got its form.
     fn original_labels(&self) -> LabelSet {
         match &self.0.labels {
@@ -149,7 +135,7 @@ impl SeriesHandle {
             return None;
         }
         let mut state = self.0.state.lock();
-        let altered = state.derived.as_ref().and_then(|derived| derived.altered.as_ref());
+        let altered = state.altered.as_deref();
         if let Some((_, handle)) = altered.filter(|(form_id, _)| *form_id == form.id) {
             return Some(handle.clone());
         }
@@ -162,7 +148,7 @@ impl SeriesHandle {
         let handle =
             Self::with_location(SeriesLabels::Set(labels), form.clone(), stored.stable_hash(), None, 0);
         handle.set_renamed(altered.map_or(state.shard.is_some(), |(_, earlier)| earlier.is_kept()));
-        state.derived.get_or_insert_default().altered = Some((form.id, handle.clone()));
+        state.altered = Some(Box::new((form.id, handle.clone())));
         Some(handle)
     }
 
@@ -321,11 +307,10 @@ mod tests {
     }
 
     #[test]
-    fn whole_labels_are_kept_only_on_request() {
+    fn whole_labels_are_not_kept() {
         let labels = LabelSet::from_pairs([("__name__", "up")]);
         let handle = SeriesHandle::scraped(&labels, b"up", &mut TextSharing::new(&LabelSet::empty()));
         assert!(handle.labels().unshared_bytes() > 0);
-        assert_eq!(handle.cached_labels().unshared_bytes(), 0);
-        assert_eq!((handle.hash(), handle.cached_labels()), (labels.stable_hash(), labels));
+        assert_eq!((handle.hash(), handle.labels()), (labels.stable_hash(), labels));
     }
 }

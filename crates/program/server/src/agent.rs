@@ -1,7 +1,7 @@
-//! Agent mode: a standalone process that scrapes and sends to `remote_write`, and stores no sample.
+//! Agent mode: a standalone process that scrapes and sends to `remote_write`, and keeps only what is not sent yet.
 //!
-//! Its ingester only holds the control group, and its querier only shows targets and status. What would need stored samples is
-//! refused, in the configuration and over HTTP. See `docs/design/ingestion.md#agent-mode`.
+//! Its ingester stores and sends as any other. Its compactor only drops blocks, and its querier only shows targets and status. What would
+//! need the history is refused, in the configuration and over HTTP. See `docs/design/ingestion.md#agent-mode`.
 
 use anyhow::bail;
 use axum::Router;
@@ -13,7 +13,10 @@ use cluster::MemberRole;
 use discovery::AlertingConfig;
 use discovery::Config;
 
-pub(crate) const ROLES: [MemberRole; 3] = [MemberRole::Ingester, MemberRole::Querier, MemberRole::Scraper];
+pub(crate) const ROLES: [MemberRole; 4] =
+    [MemberRole::Ingester, MemberRole::Querier, MemberRole::Compactor, MemberRole::Scraper];
+/// Its directory within `--data.dir`. If it shared that of a standalone, starting with `--agent` once would drop the history there.
+pub(crate) const DIRECTORY: &str = "agent";
 
 /// How the paths below `/api/v1/` begin that an agent serves.
 const SERVED_API: [&str; 6] = ["features", "notifications", "openapi", "scrape_pools", "status/", "targets"];
@@ -32,7 +35,6 @@ pub(crate) fn check(config: &Config) -> anyhow::Result<()> {
         ("rule_files", !config.rule_files.is_empty()),
         ("alerting", config.alerting != AlertingConfig::default()),
         ("remote_read", !config.remote_read.is_empty()),
-        ("remote_write.from_storage", config.remote_write.iter().any(|remote| remote.is_from_storage)),
         ("norn.objstore", config.norn.objstore.is_some()),
         ("norn.alertmanager", config.norn.alertmanager_file.is_some()),
         ("norn.global.listen_address", config.norn.global.listen_address.is_some()),
@@ -41,7 +43,7 @@ pub(crate) fn check(config: &Config) -> anyhow::Result<()> {
         bail!("{key} is not allowed in agent mode: remove it, or run without --agent");
     }
     if config.remote_write.is_empty() {
-        bail!("remote_write is missing: an agent stores nothing, so name where it sends samples");
+        bail!("remote_write is missing: an agent keeps no history, so name where it sends samples");
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ const DELAYED_NAME_REMOVAL: &str = "promql-delayed-name-removal";
 
 const AUTO_RELOAD: &str = "auto-reload-config";
 const START_TIMESTAMPS: &str = "use-start-timestamps";
-pub(crate) const START_ZEROS: &str = "created-timestamp-zero-ingestion";
+const START_ZEROS: &str = "created-timestamp-zero-ingestion";
 const PER_STEP_STATS: &str = "promql-per-step-stats";
 const QUERY_COST: &str = "query-cost";
 const ZSTD_SCRAPE: &str = "zstd-scrape";
@@ -38,7 +38,7 @@ const EFFECTIVE: [&str; 11] = [
 
 /// Names whose effect a user would miss, with what to do instead.
 const MISSING: [(&str, &str); 7] = [
-    ("agent", "run norn standalone --agent, which stores nothing"),
+    ("agent", "run norn standalone --agent, which keeps no history"),
     ("extra-scrape-metrics", "set extra_scrape_metrics: true in the configuration"),
     ("native-histograms", "set scrape_native_histograms: true in the configuration"),
     (

@@ -30,10 +30,6 @@ const WAITING_SAMPLES_PERCENT: u64 = 25;
 const STANDALONE_WAITING_SAMPLES_PERCENT: u64 = 10;
 /// The memory limit of the dropped targets in one list of a scraper, in percent.
 const LISTED_TARGETS_PERCENT: u64 = 2;
-/// The memory limit of the queues of remote write, in percent. They are nearly empty while the receivers are healthy.
-const REMOTE_WRITE_PERCENT: u64 = 10;
-/// The same in an agent, which has no other copy of its samples, and no heads or queries.
-const AGENT_REMOTE_WRITE_PERCENT: u64 = 30;
 /// The default memory limit of a gateway's caches, in percent: with that of queries it leaves a fifth.
 const GATEWAY_CACHES_PERCENT: u64 = 40;
 /// The same beside heads in one process.
@@ -87,11 +83,6 @@ pub(crate) fn for_listed_targets_bytes() -> u64 {
 /// Returns the memory limit of the bodies that a scraper receives.
 pub(crate) fn for_scraped_bodies_bytes() -> u64 {
     share_bytes(SCRAPED_BODIES_PERCENT).min(SCRAPED_BODIES_BYTES_MAX)
-}
-
-/// Returns the memory limit of all queues of remote write together.
-pub(crate) fn for_remote_write_bytes(is_agent: bool) -> u64 {
-    share_bytes(if is_agent { AGENT_REMOTE_WRITE_PERCENT } else { REMOTE_WRITE_PERCENT })
 }
 
 /// Returns the default memory limit of a gateway's indexes and pages together.

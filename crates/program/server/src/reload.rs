@@ -22,7 +22,6 @@ use config::{RemoteRead, RemoteWrite, ScrapeDefaults, TracingConfig};
 use discovery::{AlertingConfig, Config, ScrapeConfig};
 use model::TimestampMs;
 use prometheus_client::metrics::gauge::Gauge;
-use remote_write_client::RemoteReceivers;
 use route_table::{Access, Endpoint, RouteTable, any, on};
 use ruler::{RuleFiles, RulerConfig};
 use service::chain;
@@ -291,9 +290,8 @@ impl ConfigReloader {
         if let Some(Err(error)) = self.roles.cluster_list.as_ref().map(|list| list.set(&config.norn.global)) {
             return self.failed(error.into());
         }
-        let set = |remotes: &Arc<RemoteReceivers>| remotes.set(&self.context, &config.remote_write);
-        if let Some(Err(error)) = self.roles.remotes.as_ref().map(set) {
-            return self.failed(anyhow!(error).context("remote_write"));
+        if let Some(expected) = &self.roles.expected_receivers {
+            expected.send_replace(config.remote_write.clone());
         }
         if let Some(ingester) = &self.roles.ingester
             && let Err(error) = roles::ingester::set_receivers(ingester, &config.remote_write)

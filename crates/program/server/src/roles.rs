@@ -6,13 +6,13 @@
 mod alertmanager;
 mod compactor;
 mod gateway;
-mod handover;
 pub(crate) mod ingester;
 mod joining;
 mod querier;
 pub(crate) mod ruler;
 mod scraper;
 mod state_gate;
+mod unknown_receivers;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
@@ -28,11 +28,11 @@ use promql::Engine;
 use proto::connect::Connector;
 use proto::guard::CallGuard;
 use remote_read::RemoteReads;
-use remote_write_client::RemoteReceivers;
 use route_table::RouteTable;
 use service::ServiceContext;
-use session::{AlarmMetrics, ClusterSession, KnownState, SessionConfig, SessionError, SessionMetrics};
+use session::{AlarmMetrics, ClusterSession, SessionConfig, SessionError, SessionMetrics};
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
 use tracing::warn;
@@ -95,8 +95,8 @@ pub(crate) struct ReloadableRoles {
     pub(crate) remote_reads: Option<Arc<RemoteReads>>,
     /// The querier's remote clusters, which rules read through it.
     pub(crate) cluster_list: Option<Arc<ClusterList>>,
-    /// The remote write receivers of scraper and ruler.
-    pub(crate) remotes: Option<Arc<RemoteReceivers>>,
+    /// The receivers of remote write that a scraper or ruler expects the ingesters to have.
+    pub(crate) expected_receivers: Option<watch::Sender<Vec<config::RemoteWrite>>>,
     /// The notifier, which reads a configuration file of its own.
     pub(crate) notifier: Option<Arc<NotifierRole>>,
 }
@@ -180,7 +180,7 @@ pub(crate) async fn build(
         guard: Arc::clone(&guard),
         roles_ready: CancellationToken::new(),
         writer: OnceLock::new(),
-        sessions: Arc::default(),
+        sessions: parking_lot::Mutex::default(),
         alarm_metrics,
         session_metrics,
         clusters: OnceLock::new(),
@@ -216,7 +216,7 @@ pub(crate) async fn build(
             builder.roles_ready.cancel();
         }
     }
-    built.reloaded = builder.finish(built.ingester.clone());
+    built.reloaded = builder.finish();
     Ok(built)
 }
 
@@ -266,11 +266,6 @@ fn in_process_address(role: MemberRole) -> String {
     }
 }
 
-/// Returns the control state of the first session that has one. The sessions of a process receive it one by one.
-fn find_known_state(sessions: &[Arc<ClusterSession>]) -> Option<KnownState> {
-    sessions.iter().find_map(|session| session.known_state().ok())
-}
-
 struct RoleBuilder<'a> {
     settings: &'a ProcessSettings,
     process: ProcessContext,
@@ -282,7 +277,7 @@ struct RoleBuilder<'a> {
     roles_ready: CancellationToken,
     writer: OnceLock<Arc<ShardWriter>>,
     /// In the order in which their roles were built.
-    sessions: Arc<parking_lot::Mutex<Vec<Arc<ClusterSession>>>>,
+    sessions: parking_lot::Mutex<Vec<Arc<ClusterSession>>>,
     alarm_metrics: AlarmMetrics,
     session_metrics: SessionMetrics,
     /// For all roles of this process that look for targets or resources.
@@ -294,7 +289,7 @@ struct RoleBuilder<'a> {
 
 impl RoleBuilder<'_> {
     /// Connects what needs the finished roles, and returns those that a reload concerns.
-    fn finish(self, ingester: Option<Arc<IngesterRole>>) -> ReloadableRoles {
+    fn finish(self) -> ReloadableRoles {
         let admission = &self.process.admission;
         let session = self.sessions.lock().first().cloned();
         if let Some(session) = &session {
@@ -304,7 +299,7 @@ impl RoleBuilder<'_> {
             }
         }
         let roles = self.reloaded.into_inner().expect("no code panics under this lock");
-        ReloadableRoles { ingester, session, tenants: admission.tenants(), ..roles }
+        ReloadableRoles { session, tenants: admission.tenants(), ..roles }
     }
 
     async fn part(&self, role: MemberRole) -> Result<BuiltRole, FatalError> {
@@ -362,25 +357,14 @@ impl RoleBuilder<'_> {
         self.clusters.get_or_init(make).clone()
     }
 
-    /// Returns the remote write receivers of this process.
-    fn remotes(&self) -> Result<Arc<RemoteReceivers>, FatalError> {
-        if let Some(known) = &self.reloaded().remotes {
-            return Ok(Arc::clone(known));
+    /// Starts to check that the ingesters have the receivers of remote write, unless they read the same file in this process.
+    fn expect_receivers(&self, session: &Arc<ClusterSession>) {
+        if self.settings.mode != ProcessMode::Standalone {
+            let (sender, receiver) = watch::channel(self.settings.config.remote_write.clone());
+            let check = unknown_receivers::run(Arc::clone(session), receiver, self.context.shutdown());
+            self.context.spawn("check of the receivers", check);
+            self.reloaded().expected_receivers = Some(sender);
         }
-        let sessions = Arc::clone(&self.sessions);
-        let memory_bytes = crate::memory::for_remote_write_bytes(self.settings.is_agent) as usize;
-        // Only a role that knows the control state has samples to send, so the labels are always found.
-        let external = move || {
-            let state = find_known_state(&sessions.lock());
-            state.map(|state| session::external_labels(&state)).unwrap_or_default()
-        };
-        let remotes = Arc::new(RemoteReceivers::new(memory_bytes, external));
-        let set = remotes.set(self.context, &self.settings.config.remote_write);
-        set.map_err(|error| FatalError::usage(format!("remote_write: {error}")))?;
-        let handover = handover::run(self.context.clone(), self.lent_session(), Arc::clone(&remotes));
-        self.context.spawn("remote write handover", handover);
-        self.reloaded().remotes = Some(Arc::clone(&remotes));
-        Ok(remotes)
     }
 
     fn reloaded(&self) -> MutexGuard<'_, ReloadableRoles> {
@@ -446,35 +430,5 @@ impl RoleBuilder<'_> {
     /// Returns the object store; settings ensure that roles that need one have one.
     fn objects(&self) -> Arc<dyn ObjectStore> {
         self.process.objects.clone().expect("the settings of this role name an object store")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use ::tests::control::{LONG_LEASE, MemControl};
-    use cluster::{ClusterSettings, ControlCommand};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn remote_write_has_the_labels_while_the_first_session_still_waits_for_them() {
-        let connector = Connector::default();
-        let control = MemControl::new(&connector, LONG_LEASE);
-        let settings = ClusterSettings {
-            name: ::tests::control::CLUSTER.to_owned(),
-            block_duration_ms: 7_200_000,
-            shards: 1,
-            replicas: 1,
-            external_labels: [("cluster".to_owned(), "eu".to_owned())].into(),
-            ..ClusterSettings::default()
-        };
-        control.apply(ControlCommand::Establish { settings, ingesters: Vec::new() });
-        control.raise_level();
-        let scraper = control.session(MemberRole::Scraper, "scraper").await;
-        let config = SessionConfig { role: MemberRole::Ingester, ..scraper.config().clone() };
-        let sessions = [ClusterSession::new(config, connector), Arc::clone(&scraper)];
-        assert!(find_known_state(&sessions[..1]).is_none());
-        let state = find_known_state(&sessions).expect("the scraper knows it");
-        assert_eq!(session::external_labels(&state).get("cluster"), Some("eu"));
     }
 }

@@ -266,8 +266,10 @@ pub(crate) fn standalone(
 ) -> Result<ProcessSettings, FatalError> {
     let config = config_of_standalone(flags)?;
     let norn = &config.norn;
+    let data_dir =
+        if flags.is_agent { flags.data_dir.join(crate::agent::DIRECTORY) } else { flags.data_dir.clone() };
     let objects = objstore(flags.storage.objstore_file.as_deref(), norn)?
-        .unwrap_or_else(|| ObjectStoreConfig::Local { dir: flags.data_dir.join(OBJECTS_DIR) });
+        .unwrap_or_else(|| ObjectStoreConfig::Local { dir: data_dir.join(OBJECTS_DIR) });
     let node = NodeSettings::standalone(
         &flags.listen_address,
         flags.grpc_listen_address.as_deref(),
@@ -276,13 +278,15 @@ pub(crate) fn standalone(
     let defaults = ProcessDefaults {
         mode: ProcessMode::Standalone,
         node,
-        data_dir: flags.data_dir.clone(),
+        data_dir,
         objects: Some(objects),
         scrape_file: flags.config_file.clone(),
     };
     let mut settings = merge(defaults, config, &flags.storage, &flags.process, flag_values);
     settings.is_agent = flags.is_agent;
-    settings.compactor_flags.take_if(|_| flags.is_agent);
+    if flags.is_agent {
+        settings.retention.limit_backlog(settings.objects.as_ref());
+    }
     Ok(settings)
 }
 

@@ -32,6 +32,8 @@ const SNAPSHOT_FORMAT_ORDERS: u8 = 9;
 const SNAPSHOT_FORMAT_SKIPPED: u8 = 10;
 /// The version of a snapshot whose positions know the URLs that have reported counts.
 const SNAPSHOT_FORMAT_URLS: u8 = 11;
+/// The version of a snapshot in which a round has a mark.
+const SNAPSHOT_FORMAT_MARKS: u8 = 12;
 /// The longest limits that a snapshot may hold; longer ones are damaged.
 const LIMITS_BYTES_MAX: u32 = 16 << 20;
 
@@ -43,6 +45,7 @@ impl ShardMachine {
         let strict = self.shared.head.load().strict_state();
         let positions = self.shared.positions.borrow();
         let format = match late.window_ms {
+            Some(_) if positions.has_marks() => SNAPSHOT_FORMAT_MARKS,
             Some(_) if !positions.0.is_empty() => SNAPSHOT_FORMAT_URLS,
             Some(_) if strict.is_some() => SNAPSHOT_FORMAT_STRICT,
             Some(_) => SNAPSHOT_FORMAT_LATE,
@@ -69,6 +72,9 @@ impl ShardMachine {
             positions.write_skipped(&mut between)?;
             positions.write_urls(&mut between)?;
         }
+        if format >= SNAPSHOT_FORMAT_MARKS {
+            positions.write_marks(&mut between)?;
+        }
         if format >= SNAPSHOT_FORMAT_LATE {
             late.write(&mut between)?;
         }
@@ -85,7 +91,7 @@ impl ShardMachine {
         let mut header = [0; 34];
         input.read_exact(&mut header)?;
         let format = header[0];
-        if !(SNAPSHOT_FORMAT_FIRST..=SNAPSHOT_FORMAT_URLS).contains(&format) || header[1] > 1 {
+        if !(SNAPSHOT_FORMAT_FIRST..=SNAPSHOT_FORMAT_MARKS).contains(&format) || header[1] > 1 {
             let what =
                 format!("a shard snapshot of the unknown format {format}: start the release that wrote it");
             return Err(io::Error::other(ApplyError(what)));
@@ -126,6 +132,9 @@ impl ShardMachine {
         }
         if format >= SNAPSHOT_FORMAT_URLS {
             positions.read_urls(input)?;
+        }
+        if format >= SNAPSHOT_FORMAT_MARKS {
+            positions.read_marks(input)?;
         }
         let has_late = format >= SNAPSHOT_FORMAT_LATE;
         let late = has_late.then(|| LateHeads::read(input, |input| read_head(HeadConfig::LATE, input)));

@@ -24,7 +24,8 @@ impl SendPosition {
     pub(super) fn begin_resend(&mut self, index: u64, times: TimeRange) {
         let times = self.resend_rest().map_or(times, |rest| cover(rest, times));
         let spans = Arc::new(UnsentSpans::for_all_series(times));
-        self.resend = Some(SendRound { index, next_ms: times.start, spans, skips: TimeRanges::default() });
+        self.resend =
+            Some(SendRound { index, next_ms: times.start, spans, skips: TimeRanges::default(), mark: None });
         // These samples are due again. Those that are refused once more return to the skipped spans.
         self.skipped.remove(times);
     }

@@ -14,7 +14,7 @@ use crate::shard::unsent::{cover, read_numbers, write_numbers};
 const SPANS_MAX: usize = 8;
 
 /// Covers all samples that were skipped or refused, unless they have become due again or an operator has acknowledged their loss.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SkippedSpans {
     spans: TimeRanges,
     pub(crate) is_separate: bool,

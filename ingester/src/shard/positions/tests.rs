@@ -78,6 +78,45 @@ fn only_a_shard_with_a_receiver_has_positions_in_its_snapshot() {
 }
 
 #[test]
+fn a_mark_lasts_until_its_round_advances() {
+    let mut shard = start_shard();
+    shard.append("live", &[10_100, 10_200]);
+    let round = begin_round(&mut shard).expect("samples wait").index;
+    let [start_ms, end_ms] = [10_100, 10_150].map(TimestampMs);
+    let mark = SliceMark { start_ms, end_ms, sources: 1, first: 2, last: 3, fingerprint: u64::MAX };
+    shard.apply(&command(PositionChange::Mark { round: round + 1, mark, skipped: None }));
+    assert_eq!(take_snapshot(&mut shard)[0], 11, "the last release reads a snapshot without marks");
+    shard.apply(&command(PositionChange::Mark { round, mark, skipped: Some((start_ms, start_ms)) }));
+    let written = take_snapshot(&mut shard);
+    assert_eq!(written[0], 12);
+    let mut restored = TestShard::empty();
+    restored.machine.restore(&mut written.as_slice(), &NoFiles).expect("as written");
+    assert_eq!(*restored.shared.positions.borrow(), *shard.shared.positions.borrow());
+    assert_eq!(begin_round(&mut restored).and_then(|round| round.mark), Some(mark));
+    assert_eq!(restored.shared.positions.borrow().0["far"].next_in_order_ms(), start_ms);
+    assert_eq!(
+        restored.shared.positions.borrow().0["far"].skipped.extent(),
+        Some(TimeRange::new(start_ms, start_ms))
+    );
+    shard.apply(&command(PositionChange::Advance { round, next_ms: Some(end_ms + 1), skipped: None }));
+    assert_eq!(begin_round(&mut shard).and_then(|round| round.mark), None);
+}
+
+#[test]
+fn a_receiver_inherits_a_backlog_only_if_it_has_no_position() {
+    let mut shard = start_shard();
+    shard.append("live", &[10_100]);
+    let inherit = ShardCommand::Position {
+        receiver: "heir".to_owned(),
+        change: PositionChange::Inherit("far".to_owned()),
+    };
+    shard.apply(&inherit);
+    shard.apply(&command(PositionChange::Remove));
+    shard.apply(&inherit);
+    assert_eq!(shard.shared.positions.borrow().0["heir"].first_due_ms(), TimestampMs(10_100));
+}
+
+#[test]
 fn stored_snapshots_of_versions_8_to_11_are_read() {
     let mut shard = start_shard();
     let written = take_snapshot(&mut shard);
@@ -132,8 +171,8 @@ fn the_bytes_stay_as_specified() {
         (advance, r#"["far",{"advance":{"round":5,"next_ms":7,"skipped":[1,2]}}]"#),
     ] {
         let bytes = [&[1, 13, 0, 0, 0, 0, 0, 0, 0, 0], json.as_bytes()].concat();
-        assert_eq!(command(change).encode(), bytes);
-        assert_eq!(ShardCommand::decode(&bytes), Ok(command(change)));
+        assert_eq!(command(change.clone()).encode(), bytes);
+        assert_eq!(ShardCommand::decode(&bytes), Ok(command(change.clone())));
         positions.apply(5, "far".to_owned(), change);
         let sample = StoredSample { series_hash: 42, time_ms: TimestampMs(8), is_out_of_order: false };
         positions.add_samples(TimestampMs(9), &[sample], 1);
@@ -161,9 +200,9 @@ fn orders_survive_a_snapshot() {
         (PositionChange::Skip(TimestampMs(2), TimestampMs(3)), r#"["far",{"skip":[2,3]}]"#),
         (PositionChange::ExpectCounts, r#"["far","expect_counts"]"#),
     ] {
-        let bytes = command(change).encode();
+        let bytes = command(change.clone()).encode();
         assert_eq!(&bytes[10..], json.as_bytes());
-        assert_eq!(ShardCommand::decode(&bytes), Ok(command(change)));
+        assert_eq!(ShardCommand::decode(&bytes), Ok(command(change.clone())));
         shard.apply(&command(change));
         let written = take_snapshot(&mut shard);
         let mut restored = TestShard::empty();
@@ -182,9 +221,9 @@ fn a_url_with_counts_survives_a_snapshot() {
     let hash = xxhash_rust::xxh3::xxh3_64(b"https://far:9090/write");
     let change =
         PositionChange::ExpectCountsFrom(hash_url("https://user:secret@far:9090/write?token=secret"));
-    let bytes = command(change).encode();
+    let bytes = command(change.clone()).encode();
     assert_eq!(&bytes[10..], format!(r#"["far",{{"expect_counts_from":{hash}}}]"#).as_bytes());
-    assert_eq!(ShardCommand::decode(&bytes), Ok(command(change)));
+    assert_eq!(ShardCommand::decode(&bytes), Ok(command(change.clone())));
     shard.apply(&command(change));
     let written = take_snapshot(&mut shard);
     let golden = [1, hash].map(u64::to_le_bytes).concat();
@@ -208,7 +247,7 @@ fn counts_bind_every_url_until_one_is_named() {
         (urls[0], None, [true, true, false]),
     ] {
         assert_eq!(positions.0["far"].plan_counts_entry(url), entry);
-        if let Some(change) = entry {
+        if let Some(change) = entry.clone() {
             positions.apply(3, "far".to_owned(), change);
         }
         assert_eq!(urls.map(|url| positions.0["far"].expects_counts_from(url)), expected, "{entry:?}");
@@ -287,9 +326,9 @@ fn an_acknowledgement_survives_a_snapshot() {
             r#"["far",{"acknowledge":[10200,10800]}]"#,
         ),
     ] {
-        let bytes = command(change).encode();
+        let bytes = command(change.clone()).encode();
         assert_eq!(&bytes[10..], json.as_bytes());
-        assert_eq!(ShardCommand::decode(&bytes), Ok(command(change)));
+        assert_eq!(ShardCommand::decode(&bytes), Ok(command(change.clone())));
         shard.apply(&command(change));
     }
     let written = take_snapshot(&mut shard);

@@ -32,16 +32,14 @@ section! {
     /// Keys of `queue_config`.
     Queue {
         read {
-            capacity: u64,
             max_shards: u64,
             max_samples_per_send: u64,
             batch_send_deadline: SpannedText,
             min_backoff: SpannedText,
             max_backoff: SpannedText,
-            retry_on_http_429: bool,
             sample_age_limit: SpannedText,
         }
-        ignored { min_shards, }
+        ignored { capacity, min_shards, retry_on_http_429, }
     }
 }
 

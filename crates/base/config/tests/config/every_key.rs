@@ -173,7 +173,7 @@ const SPECIAL: &[(&str, &str)] = &[
     ("proxy_connect_header", "proxy_url: 'http://a', proxy_connect_header: {b: [c]}"),
     ("proxy_from_environment", "proxy_from_environment: true"),
     ("protobuf_message", "protobuf_message: io.prometheus.write.v2.Request"),
-    ("queue_config", "queue_config: {capacity: 7}"),
+    ("queue_config", "queue_config: {max_shards: 7}"),
     ("remote_read", "remote_read: [{url: 'http://a'}]"),
     ("remote_write", "remote_write: [{url: 'http://a'}]"),
     ("blocked_queries", "blocked_queries: [{pattern: a}]"),

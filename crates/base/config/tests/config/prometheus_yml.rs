@@ -437,16 +437,41 @@ proptest! {
 }
 
 #[test]
+fn the_name_of_a_receiver_has_no_secret_and_ignores_the_order_of_the_list() {
+    let list_names = |entries: &[&str]| -> Vec<String> {
+        let config = parse(&format!("remote_write: [{}]", entries.join(", "))).expect("accepted");
+        config.remote_write.into_iter().map(|remote| remote.name).collect()
+    };
+    let mut entries = [
+        "{url: 'http://user:secret@a/write?token=secret'}",
+        "{url: 'http://b/write', headers: {X-Scope-OrgID: one}}",
+        "{url: 'http://b/write', headers: {X-Scope-OrgID: two}}",
+        "{url: 'http://b/write', name: given}",
+    ];
+    // Positions are stored under these names, so they never change.
+    let mut expected = ["http://a/write", "http://b/write#HASH1", "http://b/write#HASH2", "given"];
+    assert_eq!(list_names(&entries), expected);
+    entries.reverse();
+    expected.reverse();
+    assert_eq!(list_names(&entries), expected);
+    let twins = list_names(&["{url: 'http://a/'}"; 2]);
+    assert_ne!(twins[0], twins[1]);
+}
+
+#[test]
 fn receivers_and_the_names_of_opentelemetry() {
     let config = parse(
         "remote_write:\n- url: http://x:9090/api/v1/write\n  protobuf_message: io.prometheus.write.v2.Request\n  \
-         queue_config: {capacity: 7, max_backoff: 1m}\n  basic_auth: {username: u, password: p}\n\
+         queue_config: {max_shards: 7, max_backoff: 1m}\n  basic_auth: {username: u, password: p}\n\
          otlp: {translation_strategy: NoTranslation, promote_all_resource_attributes: true, ignore_resource_attributes: [a]}\n",
     )
     .expect("accepted");
     let remote = &config.remote_write[0];
-    assert_eq!((remote.name.as_str(), remote.message), ("0", config::RemoteWriteMessage::V2));
-    let queue = config::RemoteWriteQueue { capacity: 7, backoff_max_ms: 60_000, ..Default::default() };
+    assert_eq!(
+        (remote.name.as_str(), remote.message),
+        ("http://x:9090/api/v1/write", config::RemoteWriteMessage::V2)
+    );
+    let queue = config::RemoteWriteQueue { shards_max: 7, backoff_max_ms: 60_000, ..Default::default() };
     assert_eq!(remote.queue, queue);
     assert!(remote.http.authentication.is_some());
     assert!(!config.otlp.strategy.escapes() && !config.otlp.strategy.adds_suffixes());

@@ -231,6 +231,18 @@ impl ExemplarStore {
         chain.map(|slot| &slot.exemplar).filter(move |exemplar| range.contains(exemplar.time_ms))
     }
 
+    /// Returns the exemplars that were appended since [`ExemplarStats::appended`] had a value, from old to new. Linear if there are any.
+    pub(crate) fn appended_since(&self, appended: u64) -> Vec<(LabelSet, Exemplar)> {
+        let count = self.appended.saturating_sub(appended);
+        if count == 0 {
+            return Vec::new();
+        }
+        let slots = (0..self.ring.entries.len()).filter_map(|at| self.ring.entries.get(at));
+        let mut slots: Vec<_> = slots.filter(|slot| slot.sequence + count > self.sequence).collect();
+        slots.sort_unstable_by_key(|slot| slot.sequence);
+        slots.into_iter().map(|slot| (slot.series.clone(), unmarked_exemplar(&slot.exemplar))).collect()
+    }
+
     /// Returns the exemplars alone.
     pub(crate) fn ring(&self) -> &ExemplarRing {
         &self.ring
@@ -338,6 +350,18 @@ mod tests {
         assert_eq!(displayed(&ring, TimeRange::ALL), "up: 1@10 1@10 2@10 4@12");
         let stats = ring.stats();
         assert_eq!((stats.appended, stats.out_of_order, stats.held, stats.series), (4, 2, 4, 1));
+    }
+
+    #[test]
+    fn a_reader_gets_each_exemplar_that_is_still_held_once() {
+        let mut ring = ExemplarStore::new(3);
+        for time_ms in 1..=5 {
+            ring.push(&series("up"), &exemplar("t", 1.0, time_ms));
+        }
+        for (appended, expected) in [(0, &[3, 4, 5][..]), (3, &[4, 5]), (5, &[])] {
+            let times: Vec<_> = ring.appended_since(appended).iter().map(|(_, one)| one.time_ms.0).collect();
+            assert_eq!(times, expected);
+        }
     }
 
     #[test]

@@ -417,11 +417,11 @@ pub struct StandaloneFlags {
     /// Prometheus configuration file; without it Norn scrapes itself
     #[arg(long = "config.file", value_name = "FILE")]
     pub(crate) config_file: Option<PathBuf>,
-    /// Only scrape and send to remote_write, as Prometheus's agent mode: no stored samples, queries or rules
+    /// Only scrape and send to remote_write, as Prometheus's agent mode: no history, queries or rules
     #[arg(
         long = "agent",
         requires = "config_file",
-        conflicts_with_all = ["objstore_file", "alertmanager_file", "grpc_listen_address", "otlp_listen_address"]
+        conflicts_with_all = ["objstore_file", "alertmanager_file", "otlp_listen_address"]
     )]
     pub(crate) is_agent: bool,
     /// Address of the HTTP API, remote write included

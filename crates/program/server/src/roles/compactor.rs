@@ -1,8 +1,9 @@
 //! The compactor of this process.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use ::compactor::{Compactor, CompactorConfig};
+use ::compactor::{Compactor, CompactorConfig, IsBlockSent};
 use ::ingester::bucket::GuardedStore;
 use cluster::MemberRole;
 use route_table::RouteTable;
@@ -24,7 +25,9 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let deletion_delay = deletion_delay.unwrap_or(CompactorConfig::DELETION_DELAY);
     let spool_dir = builder.settings.data_dir.join("compactor");
     let objects = GuardedStore::for_member(builder.objects(), session.clone());
+    let ingester = builder.reloaded().ingester.clone().filter(|_| builder.settings.is_agent);
     let config = CompactorConfig {
+        backlog: ingester.map(|ingester| Arc::new(move |block: &_| ingester.has_sent(block)) as IsBlockSent),
         selector_rules: selector_rules(&builder.settings.config.norn)?,
         downsampling: builder.settings.downsampling,
         scrub_interval: scrub_interval_ms.map(Duration::from_millis),

@@ -11,7 +11,7 @@ use config::discovery::KubernetesServer;
 use discovery::kubernetes::OwnSet;
 use http_client::StreamDialer;
 use proto::guard::KeylessCalls;
-use remote_write_client::{DirectClient, RemoteWriteError};
+use remote_write_client::{ReceiverClient, RemoteWriteError};
 use session::SessionConfig;
 use tonic::service::Routes;
 use tracing::{info, warn};
@@ -84,6 +84,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
             .map_err(|error| FatalError::usage(format!("remote_write: {error}")))?;
     }
     serve_otlp(builder, ingester.otlp_routes()).await?;
+    builder.reloaded().ingester = Some(Arc::clone(&ingester));
     Ok(BuiltRole {
         http: ingester.http_routes(),
         grpc: Some(ingester.grpc_routes()),
@@ -93,13 +94,12 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     })
 }
 
-/// Gives an ingester the receivers that have `from_storage`.
+/// Gives an ingester the receivers of remote write.
 pub(crate) fn set_receivers(
     ingester: &IngesterRole,
     configs: &[config::RemoteWrite],
 ) -> Result<(), RemoteWriteError> {
-    DirectClient::for_storage(configs, &StreamDialer::default())
-        .map(|clients| ingester.set_receivers(clients))
+    ReceiverClient::for_all(configs, &StreamDialer::default()).map(|clients| ingester.set_receivers(clients))
 }
 
 fn configure_pushes(builder: &RoleBuilder<'_>) -> PushConfig {

@@ -10,7 +10,6 @@ use alerts::AlertTimes;
 use cluster::MemberRole;
 use discovery::Config;
 use operator::OperatorFollower;
-use remote_write_client::ForwardingAppender;
 use route_table::RouteTable;
 
 use super::{BuiltRole, RoleBuilder};
@@ -30,8 +29,8 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let includes_uploads = !settings.bucket.is_read_only;
     let sources = RuleSources { operator, includes_uploads, tenants: builder.process.admission.tenants() };
     let config = with_file(&by_flags(settings), &settings.config);
-    let current = Arc::new(ForwardingAppender::new(writer.clone(), builder.remotes()?));
-    let appenders = RulerAppenders { current, late: writer };
+    builder.expect_receivers(&session);
+    let appenders = RulerAppenders { current: writer.clone(), late: writer };
     let alertmanagers = AlertmanagerAccess { clusters: builder.clusters(), ..AlertmanagerAccess::default() };
     let memory = storage::MemoryPool::within(u64::MAX, &builder.process.memory);
     let ruler =

@@ -15,7 +15,6 @@ use tracing::warn;
 
 use super::{BuiltRole, RoleBuilder};
 use crate::fatal::FatalError;
-use crate::features::START_ZEROS;
 use crate::memory;
 use crate::settings::ProcessMode;
 
@@ -42,33 +41,24 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let session =
         builder.session(SessionConfig { zone: member_zone, ..builder.session_config(MemberRole::Scraper) });
     let writer = builder.writer(&session);
-    let is_alone =
-        builder.settings.mode == ProcessMode::Role(MemberRole::Scraper) || builder.settings.is_agent;
+    let is_alone = builder.settings.mode == ProcessMode::Role(MemberRole::Scraper);
     let config = ScraperConfig {
         global: settings.global.clone(),
         norn: Arc::new(settings.norn.clone()),
         tenants: builder.process.admission.tenants(),
         zone,
         clusters,
-        remotes: builder.remotes()?,
         series_bytes_max: usize::try_from(memory::for_scraped_series_bytes(is_alone)).unwrap_or(usize::MAX),
         bodies_bytes_max: memory::for_scraped_bodies_bytes() as usize,
         listed_bytes_max: (memory::for_listed_targets_bytes() as usize).min(ScraperConfig::LISTED_BYTES_MAX),
         waiting_samples_max: memory::for_waiting_samples_bytes(builder.settings.mode) as usize
             / ScraperConfig::WAITING_SAMPLE_BYTES,
         memory: storage::MemoryPool::within(u64::MAX, &builder.process.memory),
-        stores_samples: !builder.settings.is_agent,
         asks_for_zstd: builder.settings.features.zstd_scrape(),
         reads_starts: builder.settings.features.start_zeros(),
         ..ScraperConfig::new(settings.scrape_configs.clone())
     };
-    if config.reads_starts && settings.remote_write.iter().any(|receiver| !receiver.is_from_storage) {
-        let instead = "set from_storage: true, or use remote write 2.0 and let the receiver add the zeros";
-        warn!(
-            option = START_ZEROS,
-            instead, "remote_write lacks the zeros of this option for --enable-feature"
-        );
-    }
+    builder.expect_receivers(&session);
     let scraper = Scraper::build(config, builder.context, session, writer).await;
     let scraper = Arc::new(scraper.map_err(|error| FatalError::from_error("scraper", &error))?);
     builder.reloaded().scraper = Some(Arc::clone(&scraper));

@@ -16,6 +16,12 @@ use crate::fatal::FatalError;
 
 /// The time in which each block is verified once by default.
 pub(crate) const SCRUB_INTERVAL_MS: u64 = 30 * 86_400_000;
+/// The part of its disk that an agent's blocks may take by default. The rest is for the log and the head.
+const BACKLOG_DISK_PERCENT: f64 = 50.0;
+/// The most that they take by default, since a large disk is usually shared. It holds two weeks of 150,000 series.
+const BACKLOG_BYTES_MAX: u64 = 10 << 30;
+/// How long they stay once they are given up.
+const BACKLOG_DELETION_DELAY: Duration = Duration::from_secs(10);
 
 /// How long samples are kept, and how often they are verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +52,13 @@ impl RetentionSettings {
             scrub_interval_ms: Some(scrub_ms).filter(|ms| *ms > 0),
             deletion_delay: flags.deletion_delay,
         }
+    }
+
+    /// Gives an agent its defaults: its blocks are a backlog, which must not fill the disk, and which no query reads.
+    pub(super) fn limit_backlog(&mut self, objects: Option<&ObjectStoreConfig>) {
+        let part = objects.and_then(|objects| part_of_disk(BACKLOG_DISK_PERCENT, objects));
+        self.configured.size_bytes.get_or_insert(part.unwrap_or(u64::MAX).min(BACKLOG_BYTES_MAX));
+        self.deletion_delay.get_or_insert(BACKLOG_DELETION_DELAY);
     }
 
     /// Describes what these settings mean for a cluster without a retention in force.

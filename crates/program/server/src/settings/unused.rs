@@ -21,6 +21,7 @@ const USERS: [(&str, &[MemberRole]); 11] = [
     ("global.rule_query_offset", &[Ruler]),
     ("rule_files", &[Ruler]),
     ("alerting", &[Ruler]),
+    // Ingesters send, but an error here must not keep them from storing. The shards keep the backlog until it is corrected.
     ("remote_write", &[Scraper, Ruler]),
     ("remote_read", &[Querier]),
 ];

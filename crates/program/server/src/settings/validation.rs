@@ -13,7 +13,7 @@ use discovery::Config;
 use notifier::NotifierSetup;
 use promql::ParserOptions;
 use querier::ClusterList;
-use remote_write_client::RemoteReceivers;
+use remote_write_client::ReceiverClient;
 
 use super::retention::{RetentionSettings, selector_rules};
 use super::{ProcessMode, objstore};
@@ -40,7 +40,7 @@ pub fn validate_file(config: &Config) -> Result<Vec<String>, FatalError> {
     if matches!(config.norn.objstore, Some(ObjstoreSource::Inline(_))) {
         objstore(None, &config.norn)?;
     }
-    RemoteReceivers::check(&config.remote_write)
+    ReceiverClient::for_all(&config.remote_write, &Default::default())
         .map_err(|error| FatalError::usage(format!("remote_write: {error}")))?;
     clusters_port::check_config(&config.norn)?;
     validate(config, CompactorFlags::Unknown, config.norn.alertmanager_file.as_deref())

@@ -179,9 +179,7 @@ fn check_name(status: &ClusterStatus, name: &str) -> Result<(), FatalError> {
         return Ok(());
     }
     let known = if names.is_empty() { "none".to_owned() } else { Vec::from_iter(names).join(", ") };
-    Err(FatalError::usage(format!(
-        "there is no receiver {name:?} with from_storage: the ingesters know {known}"
-    )))
+    Err(FatalError::usage(format!("there is no receiver {name:?}: the ingesters know {known}")))
 }
 
 /// Tries the replicas of a shard until one leads it.

@@ -48,7 +48,7 @@ pub(crate) enum AdminCommand {
     Leaders,
     /// List the replication lag of each replica
     Lag,
-    /// List how far each shard has sent to each receiver of remote write from storage
+    /// List how far each shard has sent to each receiver of remote write
     Receivers,
     /// Send the stored samples of a span of time to a receiver again, beside the current ones
     Resend(ResendFlags),
@@ -77,7 +77,7 @@ pub(crate) enum AdminCommand {
 /// Flags that name a receiver and a span of sample time.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SpanFlags {
-    /// Name of a receiver of remote write from storage
+    /// Name of a receiver of remote write
     #[arg(value_name = "RECEIVER")]
     pub(crate) receiver: String,
     /// First sample, as RFC 3339, Unix seconds, a date in UTC, or an age such as 7d

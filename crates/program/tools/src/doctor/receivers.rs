@@ -1,4 +1,4 @@
-//! The check of the receivers of remote write from storage.
+//! The check of the receivers of remote write.
 //!
 //! It only warns: their samples wait, and an outage far away must not block an upgrade.
 
@@ -8,7 +8,7 @@ use config::NornConfig;
 use discovery::Config;
 use futures::future::{join, join_all};
 use model::time::format_duration_ms;
-use remote_write_client::{DeliveryOutcome, DirectClient};
+use remote_write_client::{DeliveryOutcome, ReceiverClient};
 use server::access;
 use tokio::time::timeout;
 
@@ -24,7 +24,7 @@ const BEHIND_SECONDS_MAX: u64 = 60;
 /// Ends well within `check_timeout`, after which a check counts as failed.
 pub(super) async fn check(config: &Config, check_timeout: Duration) -> Vec<Finding> {
     // The check of the configuration reports an invalid receiver.
-    let clients = DirectClient::for_storage(&config.remote_write, &Default::default()).unwrap_or_default();
+    let clients = ReceiverClient::for_all(&config.remote_write, &Default::default()).unwrap_or_default();
     if clients.is_empty() {
         return Vec::new();
     }
@@ -35,11 +35,16 @@ pub(super) async fn check(config: &Config, check_timeout: Duration) -> Vec<Findi
     findings
 }
 
-async fn probe(client: &DirectClient, limit: Duration) -> Finding {
+async fn probe(client: &ReceiverClient, limit: Duration) -> Finding {
     let name = &client.config().name;
     let reason = match timeout(limit, client.probe()).await {
         Ok(DeliveryOutcome::Stored) => return Finding::Passed(format!("{name} accepts requests")),
-        Ok(DeliveryOutcome::Refused { reason, .. } | DeliveryOutcome::Failed { reason, .. }) => reason,
+        Ok(
+            DeliveryOutcome::Refused { reason, .. }
+            | DeliveryOutcome::RolledBack { reason, .. }
+            | DeliveryOutcome::Unconfirmed { reason }
+            | DeliveryOutcome::Failed { reason, .. },
+        ) => reason,
         Err(_) => "no answer in time".to_owned(),
     };
     Finding::warning(format!("{name}: {reason}"), "check its url, its credentials and any proxy before it")
