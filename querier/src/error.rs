@@ -30,8 +30,8 @@ pub enum ClusterConfigError {
     /// A file of clusters cannot be read.
     #[error("{0}: {1}")]
     UnreadableFile(PathBuf, io::Error),
-    /// A file of clusters has no content, as after a failed generator.
-    #[error("{0}: is empty: write [] to list no clusters")]
+    /// A file of clusters has no content, as after a failed generator, or does not exist.
+    #[error("{0}: is empty or absent: write [] to list no clusters")]
     EmptyFile(PathBuf),
     /// A file of clusters has invalid content.
     #[error("{0}: {1}")]

@@ -395,6 +395,22 @@ async fn a_hub_starts_with_an_empty_file_and_no_answer_passes_for_complete() {
 }
 
 #[tokio::test]
+async fn an_absent_file_that_is_named_counts_as_an_empty_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let (eu, us) = tokio::join!(start_leaf(dir, "eu", 1.0), start_leaf(dir, "us", 2.0));
+    fs::write(dir.join("eu.list"), json!([entry("eu", &eu.address)]).to_string()).expect("a file");
+    let hub = Hub::start(dir, "hub", json!({"cluster_files": ["eu.list", "us.list"]})).await;
+    hub.wait_for_error("this file is empty").await;
+    assert_eq!(hub.ask_as_alert("sum(load)").await, 503);
+    fs::write(dir.join("us.list"), json!([entry("us", &us.address)]).to_string()).expect("a file");
+    becomes(&hub.norn, "sum(load)", "3").await;
+    fs::remove_file(dir.join("us.list")).expect("it is there");
+    hub.wait_for_metric(r#"norn_files_rejected{kind="list of clusters"} 1"#).await;
+    assert_eq!(value(&ask(&hub.norn, "sum(load)", &[]).await), Some("3"));
+}
+
+#[tokio::test]
 async fn a_hub_starts_with_an_error_in_alerting_and_lists_an_alarm() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();

@@ -1,7 +1,7 @@
 //! The list of remote clusters: those of the configuration, and of the files that it names. Both may change at any time.
 //!
-//! An invalid file changes nothing, and raises an alarm. So does an empty one, which a failed generator leaves. At the start there is no
-//! earlier list to keep, so an empty file becomes an entry that never answers, until it has content.
+//! An invalid file changes nothing, and raises an alarm. So does an empty one, which a failed generator leaves, and an absent one that is
+//! named without a wildcard. At the start there is no earlier list to keep, so such a file becomes an entry that never answers, until it has content.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -14,7 +14,7 @@ use config::norn::{GlobalConfig, RemoteCluster, parse_clusters};
 use parking_lot::Mutex;
 use proto::tls::{Dialer, ServerFiles};
 use service::ServiceContext;
-use service::files::{FollowedFiles, FollowedValue, expand};
+use service::files::{FollowedFiles, FollowedValue, expand, has_wildcard};
 use session::ClusterSession;
 use tokio::sync::Notify;
 use tracing::error;
@@ -79,7 +79,7 @@ impl ClusterList {
         for file in self.clusters.unknown_lists() {
             error!(
                 file,
-                "a file of clusters is empty, so answers have a warning: list them, or write [] for none"
+                "a file of clusters is empty or absent, so answers have a warning: list them, or write [] for none"
             );
         }
         Ok(())
@@ -165,8 +165,10 @@ pub(super) fn read_all(
 ) -> Result<Vec<RemoteCluster>, ClusterConfigError> {
     let mut clusters = config.clusters.clone();
     for file in list_files(config)? {
-        let text = config::read_text(&file)
-            .map_err(|error| ClusterConfigError::UnreadableFile(file.clone(), error))?;
+        let text = match config::read_text(&file) {
+            Err(_) if file.try_exists().is_ok_and(|exists| !exists) => String::new(),
+            read => read.map_err(|error| ClusterConfigError::UnreadableFile(file.clone(), error))?,
+        };
         if text.trim().is_empty() {
             let name = file.display().to_string();
             if !unread.contains(&name) {
@@ -213,20 +215,23 @@ fn check_mirrors(clusters: &[RemoteCluster]) -> Result<(), ClusterConfigError> {
 fn list_files(config: &GlobalConfig) -> Result<Vec<PathBuf>, ClusterConfigError> {
     let mut files = Vec::new();
     for pattern in &config.cluster_files {
-        files.extend(expand(pattern).map_err(ClusterConfigError::Pattern)?);
+        if has_wildcard(pattern) {
+            files.extend(expand(pattern).map_err(ClusterConfigError::Pattern)?);
+        } else {
+            files.push(pattern.clone());
+        }
     }
     Ok(files)
 }
 
 /// Records the files of `cluster_files`, and the folders in which further ones would appear.
 fn watch_files(config: &GlobalConfig, files: &mut FollowedFiles) {
-    let has_wildcard = |part: &&Path| part.to_string_lossy().contains(['*', '?', '[', '\\']);
     for pattern in &config.cluster_files {
         let fixed = pattern.ancestors().find(|part| !has_wildcard(part)).unwrap_or(pattern);
         // It need not exist yet, and is empty for a relative pattern.
         files.watch(&Path::new(".").join(fixed));
         // Folders come before their files, so that a file which appears meanwhile counts as a change.
-        let parts: Vec<&Path> = pattern.ancestors().take_while(has_wildcard).collect();
+        let parts: Vec<&Path> = pattern.ancestors().take_while(|part| has_wildcard(part)).collect();
         for part in parts.into_iter().rev() {
             // Reading the files reports a pattern that cannot be expanded.
             for path in expand(part).unwrap_or_default() {

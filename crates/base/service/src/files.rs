@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 pub(crate) use followed::REJECTED_FILES;
 pub use followed::{FollowedFiles, FollowedValue};
-pub use glob::expand;
+pub use glob::{expand, has_wildcard};
 
 /// The maximum size of a file that is read as a whole, such as a configuration file.
 const FILE_BYTES_MAX: u64 = 64 << 20;

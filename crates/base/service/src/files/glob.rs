@@ -23,7 +23,7 @@ pub fn expand(pattern: &Path) -> Result<Vec<PathBuf>, GlobError> {
             continue;
         };
         let part = part.to_str().ok_or_else(|| to_error("is not valid UTF-8"))?;
-        if !part.contains(['*', '?', '[', '\\']) {
+        if !has_wildcard(Path::new(part)) {
             found.iter_mut().for_each(|path| path.push(part));
             continue;
         }
@@ -41,6 +41,11 @@ pub fn expand(pattern: &Path) -> Result<Vec<PathBuf>, GlobError> {
     found.retain(|path| path.exists() && !is_kubelet_folder(path));
     found.sort();
     Ok(found)
+}
+
+/// Returns whether a path is a pattern, and not the name of one file.
+pub fn has_wildcard(path: &Path) -> bool {
+    path.to_string_lossy().contains(['*', '?', '[', '\\'])
 }
 
 /// These are `..data` and the dated folder that it links to. Kubernetes allows no key that begins with two dots.

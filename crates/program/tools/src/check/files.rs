@@ -204,6 +204,9 @@ fn leave_out_absent_secrets(mut norn: NornConfig, warnings: &mut Vec<String>) ->
 /// so that the check reports it.
 fn leave_out_absent_certificates(global: &mut GlobalConfig, mut is_absent: impl FnMut(&Path) -> bool) {
     for pattern in std::mem::take(&mut global.cluster_files) {
+        if !service::files::has_wildcard(&pattern) && is_absent(&pattern) {
+            continue;
+        }
         for file in expand(&pattern).unwrap_or_else(|_| vec![pattern.clone()]) {
             let text = config::read_text(&file).unwrap_or_default();
             let mut clusters =
