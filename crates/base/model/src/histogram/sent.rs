@@ -2,9 +2,15 @@
 //!
 //! Remote write and the exposition format differ only in field numbers; both decode into these types.
 
-use super::{CounterResetHint, FloatHistogram, HISTOGRAM_BUCKETS_MAX, HistogramError, HistogramSpan};
+use super::{
+    CounterResetHint, EXPONENTIAL_SCHEMA_MAX, FloatHistogram, HISTOGRAM_BUCKETS_MAX, HistogramError,
+    HistogramSpan,
+};
 use crate::protobuf::{FieldError, FieldValue, MessageFields};
 use crate::varint::unzigzag;
+
+/// The finest schema that may be sent. Those above [`EXPONENTIAL_SCHEMA_MAX`] are reduced to it, as in Prometheus from 3.7 on.
+const RESERVED_SCHEMA_MAX: i32 = 52;
 
 /// One side of a sent histogram: differences of integer counts, or counts.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -62,9 +68,11 @@ impl SentHistogram {
             true => (self.float_count, self.float_zero_count),
             false => (self.count as f64, self.zero_count as f64),
         };
-        let histogram = FloatHistogram {
+        let is_too_fine = (EXPONENTIAL_SCHEMA_MAX + 1..=RESERVED_SCHEMA_MAX).contains(&self.schema);
+        let mut histogram = FloatHistogram {
             reset_hint: self.reset_hint,
-            schema: self.schema,
+            // Its spans are checked before they are merged, and that does not depend on the schema.
+            schema: if is_too_fine { EXPONENTIAL_SCHEMA_MAX } else { self.schema },
             zero_threshold: self.zero_threshold,
             zero_count,
             count,
@@ -86,6 +94,10 @@ impl SentHistogram {
             if !histogram.sum.is_nan() && found != self.count {
                 return Err(HistogramError::CountMismatch { found, count: self.count });
             }
+        }
+        if is_too_fine {
+            histogram.schema = self.schema;
+            histogram.reduce_resolution(EXPONENTIAL_SCHEMA_MAX);
         }
         Ok(histogram)
     }
@@ -140,5 +152,25 @@ impl SentSide {
             count as f64
         });
         (counts.collect(), sum)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_schema_above_8_is_reduced() {
+        let sent = |schema, length| {
+            let spans = vec![HistogramSpan { offset: 1, length }];
+            let positive = SentSide { spans, deltas: vec![1, 0, 0, 0, 0], counts: Vec::new() };
+            SentHistogram { schema, count: 5, positive, ..SentHistogram::default() }.check()
+        };
+        for (schema, expected) in [(10, vec![4.0, 1.0]), (52, vec![5.0])] {
+            let histogram = sent(schema, 5).expect("it is valid");
+            assert_eq!((histogram.schema, histogram.positive_buckets), (8, expected));
+        }
+        assert_eq!(sent(53, 5), Err(HistogramError::InvalidSchema(53)));
+        assert!(sent(10, 6).is_err());
     }
 }

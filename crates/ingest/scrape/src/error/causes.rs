@@ -72,6 +72,6 @@ pub(crate) enum FamilyError {
     Help { name: String, help: String },
     #[error("unknown metric type for metric {name}: {kind}")]
     Type { name: String, kind: u64 },
-    #[error("unit {unit} not a suffix of {what} {name}")]
-    Unit { unit: String, what: &'static str, name: String },
+    #[error("invalid unit for metric {name}: {unit}")]
+    Unit { unit: String, name: String },
 }

@@ -89,13 +89,9 @@ impl<'a> ProtobufFamily<'a> {
         if let ProtobufType::Other(kind) = self.kind {
             return Err(FamilyError::Type { name, kind });
         }
-        let (stem, what) = match self.name.strip_suffix(b"_total") {
-            Some(stem) if self.kind == ProtobufType::Counter => (stem, "counter"),
-            _ => (self.name, "metric"),
-        };
-        let is_suffix = || stem.strip_suffix(self.unit).is_some_and(|rest| rest.ends_with(b"_"));
-        if !self.unit.is_empty() && (std::str::from_utf8(self.unit).is_err() || !is_suffix()) {
-            return Err(FamilyError::Unit { unit: quote(self.unit), what, name });
+        // Unlike in OpenMetrics, the name need not end with the unit.
+        if std::str::from_utf8(self.unit).is_err() {
+            return Err(FamilyError::Unit { unit: quote(self.unit), name });
         }
         Ok(())
     }

@@ -225,8 +225,12 @@ fn what_is_malformed_is_named() {
         (family("", 1, &[gauge(Vec::new())]), "invalid metric name: \"\" (byte 0)"),
         (family("a", 9, &[gauge(Vec::new())]), "unknown metric type for metric \"a\": 9 (byte 0)"),
         (
-            family("a_total", 0, &[gauge(Vec::new()), text(5, "s")]),
-            "unit \"s\" not a suffix of counter \"a_total\" (byte 0)",
+            family("a", 1, &[gauge(Vec::new()), field(5, FieldValue::Bytes(b"\xff"))]),
+            "invalid unit for metric \"a\": \"\\xff\" (byte 0)",
+        ),
+        (
+            family("a", 1, &[gauge(label("", "x")), text(5, "is_no_suffix_and_no_error")]),
+            "invalid label name: \"\" (byte 0)",
         ),
         (family("a", 1, &[gauge(label("", "x"))]), "invalid label name: \"\" (byte 0)"),
         (
