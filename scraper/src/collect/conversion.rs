@@ -1,14 +1,16 @@
 //! Assembles classic histograms from their series, for jobs that convert them (`convert_classic_histograms_to_nhcb`).
 //!
-//! The series of a histogram are adjacent. Each one remembers its histogram, so converting a known histogram needs no
-//! label operations.
+//! The series of a family are adjacent, but not always those of one histogram: Kong lists all buckets, then all counts, then all sums.
+//! Each series remembers its histogram, so converting a known histogram needs no label operations.
 
 use std::sync::Arc;
 
+use hashbrown::HashTable;
 use model::{FloatHistogram, TimestampMs};
 use scrape::SampleExemplar;
 use scrape::classic::{ClassicHistogram, ClassicPart};
 use writer::SeriesHandle;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Prefix of the keys of converted histograms; no target's key has it, since names are UTF-8.
 const KEY_MARK: u8 = 0xff;
@@ -17,11 +19,16 @@ const KEY_MARK: u8 = 0xff;
 pub(crate) struct ConvertedSeries {
     /// Key in the series cache.
     pub(crate) key: Vec<u8>,
+    key_hash: u64,
     /// `None` if metric relabelling drops it.
     pub(crate) series: Option<SeriesHandle>,
 }
 
 impl ConvertedSeries {
+    pub(crate) fn new(key: Vec<u8>, series: Option<SeriesHandle>) -> Self {
+        Self { key_hash: xxh3_64(&key), key, series }
+    }
+
     /// Returns the key of the histogram with these encoded labels, as sent by the target.
     pub(crate) fn key_of(labels: &[u8]) -> Vec<u8> {
         [&[KEY_MARK], labels].concat()
@@ -34,10 +41,18 @@ pub(crate) struct HistogramPart {
     pub(crate) whole: Arc<ConvertedSeries>,
 }
 
-/// The histogram that is being assembled.
+/// The histograms of the family that is being read.
 #[derive(Default)]
 pub(crate) struct HistogramAssembly {
-    whole: Option<Arc<ConvertedSeries>>,
+    /// In the order of their first series.
+    open: Vec<OpenHistogram>,
+    /// Their positions, by the hashes of their keys.
+    positions: HashTable<usize>,
+    kept: u64,
+}
+
+struct OpenHistogram {
+    whole: Arc<ConvertedSeries>,
     parts: ClassicHistogram,
     time_ms: Option<TimestampMs>,
     start_ms: TimestampMs,
@@ -57,21 +72,22 @@ pub(crate) struct ConvertedHistogram {
 }
 
 impl HistogramAssembly {
-    /// Returns whether the next series belongs to another histogram.
-    pub(crate) fn is_of_another(&self, whole: Option<&Arc<ConvertedSeries>>) -> bool {
-        match (&self.whole, whole) {
-            (None, _) => false,
-            (Some(_), None) => true,
-            (Some(present), Some(whole)) => !Arc::ptr_eq(present, whole) && present.key != whole.key,
-        }
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty()
     }
 
-    /// Returns the current histogram if it has this key.
+    /// Returns how many of the histograms metric relabelling keeps.
+    pub(crate) fn count_kept(&self) -> u64 {
+        self.kept
+    }
+
+    /// Returns the open histogram with this key.
     pub(crate) fn present(&self, key: &[u8]) -> Option<&Arc<ConvertedSeries>> {
-        self.whole.as_ref().filter(|whole| whole.key == key)
+        let position = self.positions.find(xxh3_64(key), |position| self.open[*position].whole.key == key)?;
+        Some(&self.open[*position].whole)
     }
 
-    /// Adds a series of the current histogram, or the first one of the next.
+    /// Adds a series to its histogram.
     pub(crate) fn add(
         &mut self,
         part: &HistogramPart,
@@ -80,16 +96,40 @@ impl HistogramAssembly {
         start_ms: TimestampMs,
         exemplars: Vec<SampleExemplar>,
     ) {
-        self.whole.get_or_insert_with(|| part.whole.clone());
-        self.parts.add(part.part, value);
-        (self.time_ms, self.start_ms) = (time_ms, start_ms);
-        self.exemplars.extend(exemplars.into_iter().filter(|exemplar| exemplar.time_ms.is_some()));
+        let position = self.find_or_open(&part.whole);
+        let histogram = &mut self.open[position];
+        histogram.parts.add(part.part, value);
+        (histogram.time_ms, histogram.start_ms) = (time_ms, start_ms);
+        histogram.exemplars.extend(exemplars.into_iter().filter(|exemplar| exemplar.time_ms.is_some()));
     }
 
-    /// Returns the current histogram and clears it; `None` if its series contradict each other.
-    pub(crate) fn take(&mut self) -> Option<ConvertedHistogram> {
-        let Self { whole, mut parts, time_ms, start_ms, mut exemplars } = std::mem::take(self);
-        exemplars.sort_by_key(|exemplar| exemplar.time_ms);
-        Some(ConvertedHistogram { whole: whole?, histogram: parts.take()?, time_ms, start_ms, exemplars })
+    fn find_or_open(&mut self, whole: &Arc<ConvertedSeries>) -> usize {
+        let is_same = |position: &usize| {
+            let other = &self.open[*position].whole;
+            Arc::ptr_eq(other, whole) || other.key == whole.key
+        };
+        if let Some(position) = self.positions.find(whole.key_hash, is_same) {
+            return *position;
+        }
+        let position = self.open.len();
+        self.kept += u64::from(whole.series.is_some());
+        self.open.push(OpenHistogram {
+            whole: Arc::clone(whole),
+            parts: ClassicHistogram::default(),
+            time_ms: None,
+            start_ms: TimestampMs::ZERO,
+            exemplars: Vec::new(),
+        });
+        self.positions.insert_unique(whole.key_hash, position, |other| self.open[*other].whole.key_hash);
+        position
+    }
+
+    /// Returns the histograms and forgets them. Those whose series contradict each other are left out.
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = ConvertedHistogram> + use<> {
+        std::mem::take(self).open.into_iter().filter_map(|open| {
+            let OpenHistogram { whole, mut parts, time_ms, start_ms, mut exemplars } = open;
+            exemplars.sort_by_key(|exemplar| exemplar.time_ms);
+            Some(ConvertedHistogram { whole, histogram: parts.take()?, time_ms, start_ms, exemplars })
+        })
     }
 }

@@ -99,7 +99,7 @@ impl<'a> BodyReader<'a> {
                         self.add(line, sample, exemplars)?;
                     }
                 }
-                Some(entry) => self.note(&entry),
+                Some(entry) => self.note(&entry)?,
             }
         }
         self.finish_conversion()?;
@@ -125,14 +125,16 @@ impl<'a> BodyReader<'a> {
         Some((line, parser.next_sample_of(key)?))
     }
 
-    fn note(&mut self, entry: &ExpositionEntry<'_>) {
+    fn note(&mut self, entry: &ExpositionEntry<'_>) -> Result<(), ScraperError> {
         self.known.families.note(entry);
         if let ExpositionEntry::Type { family, metric_type } = entry
             && self.target.histograms.classic_to_custom
         {
+            self.finish_conversion()?;
             self.converted.clear();
             self.converted.push_str(if *metric_type == MetricType::Histogram { family } else { "" });
         }
+        Ok(())
     }
 
     /// Returns the cache line of the last sample; adds it if new. `None` if the sample limit leaves no room for a new
@@ -159,7 +161,8 @@ impl<'a> BodyReader<'a> {
             Some(_) if !self.target.histograms.always_classic => None,
             _ => self.make_handle(labels, key)?,
         };
-        if self.is_full() {
+        let limit = self.target.job.limits.samples;
+        if self.is_full() || limit > 0 && self.conversion.count_kept() > limit {
             self.counts.scraped += 1;
             self.counts.kept += u64::from(series.is_some());
             return Ok(None);
@@ -191,7 +194,7 @@ impl<'a> BodyReader<'a> {
             Some(whole) => whole.clone(),
             None => {
                 let series = self.make_handle(labels, &key)?;
-                Arc::new(ConvertedSeries { key, series })
+                Arc::new(ConvertedSeries::new(key, series))
             }
         };
         Ok(Some(Arc::new(HistogramPart { part, whole })))
@@ -211,7 +214,7 @@ impl<'a> BodyReader<'a> {
         if !exemplars.is_empty() && (series.is_some() || part.is_some()) {
             self.take_value_bytes(exemplar_bytes(&exemplars))?;
         }
-        if self.conversion.is_of_another(part.as_ref().map(|part| &part.whole)) {
+        if part.is_none() && !self.conversion.is_empty() {
             self.finish_conversion()?;
         }
         if let (Some(part), SampleValue::Float(value)) = (&part, &sample.value) {
@@ -225,13 +228,13 @@ impl<'a> BodyReader<'a> {
         self.push(line, occurrence, series, ExposedSample { time_ms, ..sample }, exemplars)
     }
 
-    /// Adds the histogram that was assembled as a separate sample.
+    /// Adds the histograms that were assembled, each as a separate sample.
     fn finish_conversion(&mut self) -> Result<(), ScraperError> {
-        let Some(ConvertedHistogram { whole, histogram, time_ms, start_ms, exemplars }) =
-            self.conversion.take()
-        else {
-            return Ok(());
-        };
+        self.conversion.take().try_for_each(|converted| self.push_converted(converted))
+    }
+
+    fn push_converted(&mut self, converted: ConvertedHistogram) -> Result<(), ScraperError> {
+        let ConvertedHistogram { whole, histogram, time_ms, start_ms, exemplars } = converted;
         self.counts.scraped += 1;
         let Some(series) = whole.series.clone() else { return Ok(()) };
         let line = self.known.series.find(&whole.key).unwrap_or_else(|| {
@@ -386,6 +389,25 @@ mod tests {
                 matches!((&read, fits), (Ok(()), true) | (Err(ScraperError::ValuesTooLarge), false)),
                 "{read:?} {body}"
             );
+        }
+    }
+
+    #[test]
+    fn a_histogram_is_converted_although_its_series_are_not_adjacent() {
+        let (mut target, mut known) = target();
+        target.histograms.classic_to_custom = true;
+        let body = "# TYPE h histogram\nh_bucket{a=\"1\",le=\"+Inf\"} 2\nh_bucket{a=\"2\",le=\"+Inf\"} 3\n\
+                    h_count{a=\"1\"} 2\nh_count{a=\"2\"} 3\nh_sum{a=\"1\"} 600\nh_sum{a=\"2\"} 7\n";
+        // The second scrape finds its lines in the cache.
+        for _ in 0..2 {
+            let mut reader = BodyReader::new(&target, TimestampMs(1), &mut known);
+            reader.read(ExpositionFormat::Text, body.as_bytes()).expect("a valid body");
+            let histograms =
+                reader.collected.samples.iter().filter_map(|sample| sample.wide.as_ref()?.histogram.as_ref());
+            let found: Vec<_> = histograms.map(|histogram| (histogram.count, histogram.sum)).collect();
+            assert_eq!((found, reader.counts.repeated), (vec![(2.0, 600.0), (3.0, 7.0)], 0));
+            known.series.end_good();
+            known.series.begin();
         }
     }
 
