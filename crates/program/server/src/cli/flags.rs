@@ -358,12 +358,15 @@ pub(crate) struct AlertFlags {
 /// When a process reads its configuration again.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ReloadFlags {
+    /// Reload the configuration file when it changes
+    #[arg(long = "config.auto-reload")]
+    auto_reload: bool,
     #[arg(
         long = "config.auto-reload-interval",
         value_name = "DURATION",
         value_parser = duration,
         help = format!(
-            "Interval at which a changed configuration file is reloaded [default: never; {} with --enable-feature=auto-reload-config]",
+            "Interval at which a changed configuration file is reloaded [default: never; {} with --config.auto-reload]",
             duration_text(AUTO_RELOAD_INTERVAL)
         )
     )]
@@ -376,8 +379,8 @@ pub(crate) struct ReloadFlags {
 impl ReloadFlags {
     /// Returns how often the file is checked for changes.
     pub(crate) fn interval(&self, features: &[String]) -> Option<Duration> {
-        let by_feature = FeatureFlags::new(features).auto_reload().then_some(AUTO_RELOAD_INTERVAL);
-        self.auto_reload_interval.or(by_feature)
+        let is_on = self.auto_reload || FeatureFlags::new(features).auto_reload();
+        self.auto_reload_interval.or(is_on.then_some(AUTO_RELOAD_INTERVAL))
     }
 }
 

@@ -37,14 +37,18 @@ pub struct CheckRouteFlags {
     pub(crate) http: HttpFlags,
 }
 
-/// Reads `name=value`. The value may be in double quotes, as amtool takes it and the web page shows it.
+/// Reads `name=value`, with any spaces around both. Either may be in double quotes, as amtool takes it and the web page shows it.
 fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
     let is_plain =
         |(name, value): &(&str, &str)| !name.is_empty() && !name.ends_with('!') && !value.starts_with('~');
-    let (name, value) =
-        text.split_once('=').filter(is_plain).ok_or("expected NAME=VALUE, such as severity=page")?;
-    let unquoted = serde_json::from_str::<String>(value);
-    Ok((name.to_owned(), unquoted.unwrap_or_else(|_| value.to_owned())))
+    let pair = text.split_once('=').map(|(name, value)| (name.trim(), value.trim()));
+    let (name, value) = pair.filter(is_plain).ok_or("expected NAME=VALUE, such as severity=page")?;
+    let unquote = |text: &str| serde_json::from_str::<String>(text).ok();
+    // A pasted set of labels would otherwise be one label with a strange name, and match no route.
+    if unquote(name).is_none() && name.contains(['{', '}', ',', ' ', '"']) {
+        return Err("expected one NAME=VALUE in each argument, without braces or commas");
+    }
+    Ok((unquote(name).unwrap_or_else(|| name.to_owned()), unquote(value).unwrap_or_else(|| value.to_owned())))
 }
 
 #[cfg(test)]
@@ -57,6 +61,10 @@ mod tests {
             ("a=b=c d", Some("b=c d")),
             (r#"a="~b""#, Some("~b")),
             ("a=1", Some("1")),
+            ("a = b", Some("b")),
+            (r#""a b"=c"#, Some("c")),
+            (r#"{a="b", c="d"}"#, None),
+            ("{a=b,", None),
             ("a", None),
             ("=b", None),
             ("a!=b", None),
