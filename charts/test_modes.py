@@ -19,6 +19,11 @@ class Modes(unittest.TestCase):
         self.assertEqual(repr(config["norn"]["limits"]["series_total"]), "3000000")
         self.assertIn("kubelet", [job["job_name"] for job in config["scrape_configs"]])
 
+    def test_the_bucket_is_in_the_cloud_of_its_region(self) -> None:
+        for region, domain in (("eu-west-1", "com"), ("cn-north-1", "com.cn"), ("eusc-de-east-1", "eu")):
+            config = Release(BUCKET, {"objectStore": {"region": region}}).file("norn.yml")
+            self.assertEqual(config["norn"]["objstore"]["config"]["endpoint"], f"s3.{region}.amazonaws.{domain}")
+
     def test_a_hub_has_only_queriers_and_no_rights(self) -> None:
         release = Release(preset("hub"), {"doctor": {"enabled": False}})
         self.assertEqual(list(release.named(*WORKLOADS, "Job", "Role", "ClusterRole")), ["norn-querier"])

@@ -195,7 +195,7 @@ config:
   {{- else if $store.endpoint }}
   endpoint: {{ $store.endpoint | quote }}
   {{- else if $store.region }}
-  endpoint: "s3.{{ $store.region }}.amazonaws.com"
+  endpoint: "s3.{{ $store.region }}.amazonaws.{{ get (dict "cn" "com.cn" "eusc" "eu") (splitList "-" $store.region | first) | default "com" }}"
   {{- else }}
   # The name of the bucket leads to its region; the pods' AWS_REGION must name the same.
   endpoint: s3.amazonaws.com

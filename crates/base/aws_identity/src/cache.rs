@@ -22,6 +22,13 @@ const REREAD_INTERVAL: Duration = Duration::from_secs(15);
 /// How long such keys are used while that fails: a century.
 const UNLIMITED: Duration = Duration::from_secs(100 * 365 * 86_400);
 
+const INVALID_KEY: &str = "a key or token has a control character, such as a line break";
+
+/// Returns a key without the white space around it, which `echo` adds to a Secret; `None` if no header can carry it.
+pub fn clean_key(key: &str) -> Option<String> {
+    Some(key.trim()).filter(|key| !key.contains(char::is_control)).map(str::to_owned)
+}
+
 /// No credentials could be fetched. The message includes the SDK's causes, on one line.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("cannot get AWS credentials{of}: {reason}")]
@@ -88,10 +95,13 @@ impl AwsCredentials {
         *self.fetch.lock() = Arc::default();
         let fetched = fetched.unwrap_or_else(|_| Err(CredentialsError::provider_timed_out(FETCH_TIMEOUT)));
         let fetched = fetched.map_err(|error| self.describe(&error))?;
+        let clean = |key: &str| {
+            clean_key(key).ok_or_else(|| self.describe(&CredentialsError::invalid_configuration(INVALID_KEY)))
+        };
         let keys = Arc::new(AwsCredential {
-            key_id: fetched.access_key_id().to_owned(),
-            secret_key: fetched.secret_access_key().to_owned(),
-            token: fetched.session_token().map(str::to_owned),
+            key_id: clean(fetched.access_key_id())?,
+            secret_key: clean(fetched.secret_access_key())?,
+            token: fetched.session_token().map(clean).transpose()?,
         });
         // A clock that is ahead must not cause a fetch for each request.
         let expires_at = fetched.expiry().unwrap_or(now + UNLIMITED).max(now + FETCH_TIMEOUT);
@@ -127,6 +137,11 @@ mod tests {
 
     use super::*;
     use crate::{AssumedRole, StsTransport, TransportError};
+
+    #[test]
+    fn a_key_may_end_with_a_line_break_but_not_have_one() {
+        assert_eq!(["key\r\n", "k\ney"].map(clean_key), [Some("key".to_owned()), None]);
+    }
 
     /// STS without a network. Refuses the second and third request; its keys expire an hour after the epoch.
     #[derive(Debug, Default)]

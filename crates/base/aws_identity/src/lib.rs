@@ -8,6 +8,6 @@ mod cache;
 mod sources;
 mod transport;
 
-pub use cache::{AwsCredentials, AwsCredentialsError};
+pub use cache::{AwsCredentials, AwsCredentialsError, clean_key};
 pub use sources::{AssumedRole, AwsIdentity, default_region};
 pub use transport::{StsTransport, TransportError};

@@ -115,7 +115,11 @@ impl StsTransport for StsClient {
 
 /// Returns the endpoint of a service in a region.
 pub fn aws_endpoint(service: &str, region: &str) -> HttpUrl {
-    let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+    let domain = match region.split('-').next() {
+        Some("cn") => "amazonaws.com.cn",
+        Some("eusc") => "amazonaws.eu",
+        _ => "amazonaws.com",
+    };
     HttpUrl {
         scheme: UrlScheme::Https,
         address: format!("{service}.{region}.{domain}"),

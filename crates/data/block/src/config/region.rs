@@ -15,9 +15,17 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest response that is read.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
+/// Returns the host of an endpoint without its domain, if that is one of AWS's: the usual one, China's or the European Sovereign Cloud's.
+pub(super) fn strip_aws_domain(endpoint: &str) -> Option<&str> {
+    let host = endpoint.split([':', '/']).next()?;
+    [".amazonaws.com", ".amazonaws.com.cn", ".amazonaws.eu"]
+        .iter()
+        .find_map(|domain| host.strip_suffix(domain))
+}
+
 /// Returns the region that an endpoint of AWS names, like `s3.eu-west-1.amazonaws.com`.
 pub(super) fn from_endpoint(endpoint: &str) -> Option<String> {
-    let host = endpoint.split(':').next()?.trim_end_matches(".cn").strip_suffix(".amazonaws.com")?;
+    let host = strip_aws_domain(endpoint)?;
     let region = host.rsplit('.').next()?.trim_start_matches("s3-").trim_start_matches("fips-");
     // Others are `s3`, `s3-accelerate` and `s3-external-1`.
     let is_region = region.split('-').count() >= 3 && region.ends_with(|c: char| c.is_ascii_digit());
@@ -105,6 +113,7 @@ mod tests {
             ("s3.dualstack.ap-southeast-2.amazonaws.com:443", Some("ap-southeast-2")),
             ("s3-us-west-2.amazonaws.com", Some("us-west-2")),
             ("s3.cn-north-1.amazonaws.com.cn", Some("cn-north-1")),
+            ("s3.eusc-de-east-1.amazonaws.eu", Some("eusc-de-east-1")),
             ("s3.us-gov-west-1.amazonaws.com", Some("us-gov-west-1")),
             ("s3.amazonaws.com", None),
             ("s3-accelerate.amazonaws.com", None),

@@ -169,15 +169,23 @@ impl RawS3 {
         let options = S3Options {
             encryption: self.sse_config.into_encryption()?,
             tls: self.http_config.into_tls()?,
-            sends_checksums: self.send_checksum.unwrap_or_else(|| self.endpoint.contains(".amazonaws.com")),
+            sends_checksums: self
+                .send_checksum
+                .unwrap_or_else(|| super::region::strip_aws_domain(&self.endpoint).is_some()),
             source_file: None,
+        };
+        let clean = |name: &str, key: &str| {
+            aws_identity::clean_key(key).ok_or_else(|| {
+                config_error(format!("config.{name} has a control character, such as a line break"))
+            })
         };
         let credentials = match (self.access_key.is_empty(), self.secret_key.is_empty()) {
             (true, true) => S3Credentials::Environment,
             (false, false) => S3Credentials::Static {
-                access_key: self.access_key,
-                secret_key: self.secret_key,
-                session_token: Some(self.session_token).filter(|token| !token.is_empty()),
+                access_key: clean("access_key", &self.access_key)?,
+                secret_key: clean("secret_key", &self.secret_key)?,
+                session_token: Some(clean("session_token", &self.session_token)?)
+                    .filter(|token| !token.is_empty()),
             },
             _ => return Err(config_error("config.access_key and config.secret_key must be given together")),
         };
