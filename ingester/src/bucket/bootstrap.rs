@@ -158,7 +158,14 @@ pub async fn release(objects: &dyn ObjectStore) -> Result<String, TakeoverError>
     let logs: Vec<ObjectMeta> = objects.list(Some(&Path::from(crate::shipping::LOGS))).try_collect().await?;
     let pages: Vec<ObjectMeta> = objects.list(Some(&Path::from(PAGES))).try_collect().await?;
     for object in logs.into_iter().chain(list_manifests(objects).await?).chain(pages) {
-        objects.rename(&object.location, &Path::from(format!("{prefix}/{}", object.location))).await?;
+        let copy = Path::from(format!("{prefix}/{}", object.location));
+        objects.copy(&object.location, &copy).await?;
+        // S3 can report a failed copy in the body of a 200, which the library takes for a success.
+        if objects.head(&copy).await?.size != object.size {
+            let source = format!("{copy} is not a whole copy of {}", object.location).into();
+            return Err(object_store::Error::Generic { store: "bucket", source }.into());
+        }
+        objects.delete(&object.location).await?;
     }
     // Also a bucket without an owner gets the record: it lets a cluster claim a bucket that lacks its blocks.
     let nobody = BucketOwner {
