@@ -27,11 +27,14 @@ impl ConfiguredRetention {
     /// Returns the rules and the undo window (ms) that this configuration puts in force.
     ///
     /// A configuration with a raw retention is complete: other resolutions follow it, and the size has no limit, unless they are set.
-    /// Without one, whatever is not set stays as it is, except that a shortening within the undo window is undone. So going back to
-    /// a configuration undoes a mistake, even if that configuration names no retention.
+    /// Without one, whatever is not set gets the longest of the default, of what is in force, and of what was within the undo window.
+    /// So nothing is removed by a setting that is gone, and losing a long retention removes nothing either.
     pub fn over(&self, in_force: Option<ClusterRetention>, now_ms: TimestampMs) -> (RetentionRules, i64) {
         match in_force {
-            Some(in_force) => self.fill_from(in_force.widest_recent(now_ms), in_force.undo_ms),
+            Some(in_force) => {
+                let default = RetentionRules::from_time(Some(Self::DEFAULT_MS));
+                self.fill_from(in_force.widest_recent(now_ms).widest(default), in_force.undo_ms)
+            }
             None => self.with_defaults(),
         }
     }
@@ -73,13 +76,17 @@ mod tests {
         let default = Some(ConfiguredRetention::DEFAULT_MS);
         for (configured, in_force, expected) in [
             (none, None, (rules(default, default, default, None), ClusterRetention::UNDO_MS)),
-            (none, Some(long), (long.rules, 7)),
+            (none, Some(long), (rules(Some(i64::MAX), None, None, None), 7)),
             (
                 ConfiguredRetention { size_bytes: Some(0), ..none },
                 Some(long),
                 (rules(Some(i64::MAX), None, None, None), 7),
             ),
-            (ConfiguredRetention { undo_ms: Some(8), ..none }, Some(long), (long.rules, 8)),
+            (
+                ConfiguredRetention { undo_ms: Some(8), ..none },
+                Some(long),
+                (rules(Some(i64::MAX), None, None, None), 8),
+            ),
             (
                 ConfiguredRetention { raw_ms: Some(5), hour_ms: Some(0), ..none },
                 Some(long),
@@ -96,17 +103,18 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_setting_undoes_a_shortening_within_the_undo_window() {
-        let time = |ms| RetentionRules::from_time(Some(ms));
-        let sized = |ms| RetentionRules { size_bytes: Some(9), ..time(ms) };
+    fn a_missing_setting_means_the_default_or_a_longer_retention_within_the_undo_window() {
+        let time = |days: i64| RetentionRules::from_time(Some(days * 86_400_000));
+        let sized = |days| RetentionRules { size_bytes: Some(9), ..time(days) };
         let none = ConfiguredRetention::default();
         for (before, in_force, configured, age_ms, expected) in [
-            (time(15), time(2), none, 6, time(15)),
-            (time(15), time(2), none, 7, time(2)),
+            (time(90), time(2), none, 6, time(90)),
+            (time(90), time(2), none, 7, time(15)),
+            (sized(90), sized(90), none, 7, time(90)),
             (time(15), sized(15), none, 0, time(15)),
             (time(15), sized(365), none, 0, time(365)),
             (time(15), sized(2), ConfiguredRetention { size_bytes: Some(9), ..none }, 0, sized(15)),
-            (time(15), time(2), ConfiguredRetention { raw_ms: Some(2), ..none }, 0, time(2)),
+            (time(15), time(2), ConfiguredRetention { raw_ms: Some(2 * 86_400_000), ..none }, 0, time(2)),
         ] {
             let change = Some(cluster::RetentionChange { at_ms: TimestampMs(0), before });
             let in_force = ClusterRetention { rules: in_force, undo_ms: 7, change };

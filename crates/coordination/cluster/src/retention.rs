@@ -58,7 +58,8 @@ impl RetentionRules {
     }
 
     /// Returns rules that keep whatever either of two keeps.
-    fn widest(self, other: Self) -> Self {
+    #[must_use]
+    pub fn widest(self, other: Self) -> Self {
         fn wider<T: Ord>(a: Option<T>, b: Option<T>) -> Option<T> {
             Some(a?.max(b?))
         }
