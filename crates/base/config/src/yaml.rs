@@ -94,19 +94,15 @@ pub(crate) fn read<T: YamlValue + Default>(text: &str) -> Result<T, ConfigError>
 
 /// Not generic, so that the library is compiled for it here, and not in each crate that reads a file.
 fn read_value(text: &str, read: &mut dyn FnMut(&mut dyn ValueReader)) -> Result<(), ConfigError> {
-    read_leniently(text, &mut |deserializer| ValueSeed(read).deserialize(deserializer))
+    read_document(text, &mut |deserializer| ValueSeed(read).deserialize(deserializer))
 }
 
 /// Reads a whole document from the library's deserializer.
 type ReadDocument<'a> = &'a mut dyn FnMut(Deserializer<'_, '_>) -> Result<(), Error>;
 
-/// Reads the text, and again with more indentation if a quoted value needs that.
-fn read_leniently(text: &str, read: ReadDocument<'_>) -> Result<(), ConfigError> {
-    let Err(error) = deserialize(text, read) else { return Ok(()) };
-    match quoted::is_indented_too_little(&error).then(|| quoted::indented(text)).flatten() {
-        Some(text) => deserialize(&text, read).map_err(|error| describe(&error, &text)),
-        None => Err(describe(&error, text)),
-    }
+/// Reads the text, and describes an error in the words of its file.
+fn read_document(text: &str, read: ReadDocument<'_>) -> Result<(), ConfigError> {
+    deserialize(text, read).map_err(|error| describe(&error, text))
 }
 
 /// Reads the first document of a file, and returns it with a collector for its errors.
@@ -146,7 +142,7 @@ pub fn read_yaml_documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, Co
 
 fn read_document<T: DeserializeOwned>(document: &YamlDocument<'_>) -> Result<Option<T>, ConfigError> {
     let mut file = None;
-    read_leniently(&document.text, &mut |deserializer| {
+    read_document(&document.text, &mut |deserializer| {
         file = Option::deserialize(deserializer)?;
         Ok(())
     })?;
@@ -182,6 +178,10 @@ fn read_misfit(error: &Error) -> Option<(TextPosition, String)> {
 }
 
 fn describe(error: &Error, text: &str) -> ConfigError {
+    if let Some(position) = quoted::find_open_quote(text) {
+        let message = "a quoted text goes on here: close its quote above, or indent this line".to_owned();
+        return ConfigError::Syntax { position, message };
+    }
     let misfit = read_misfit(error);
     let known = misfit.as_ref().map(|(position, _)| *position);
     let position = known.or_else(|| error.location().map(TextPosition::from)).unwrap_or_default();
@@ -191,9 +191,6 @@ fn describe(error: &Error, text: &str) -> ConfigError {
     };
     let message = match error {
         _ if let Some((_, expected)) = &misfit => of_key(expected),
-        _ if quoted::is_indented_too_little(error) => {
-            "a quoted text goes on here: close its quote above, or indent this line".to_owned()
-        }
         // The library wraps this error in those of the aliases that led to it.
         _ if error.to_string().contains("budget breached: RecordedAnchor") => {
             "YAML aliases expand too far".to_owned()

@@ -1,40 +1,21 @@
-//! Quoted texts whose further lines are indented no deeper than their key.
+//! Finds a quote that was left open in a file that is not YAML.
 //!
-//! YAML forbids them, and Go's parser accepts them. Indentation within quotes means nothing, so indenting such a line keeps
-//! the value and all line numbers.
+//! As in Go's parser, a quoted text may go on in lines that are indented no deeper than its key. So an open quote takes in all lines
+//! up to the next quote, and the error is there, far from its cause.
 
-use serde_saphyr::granit_parser::{ErrorKind, Parser, ScanError};
-use serde_saphyr::localizer::ExternalMessageSource;
+use serde_saphyr::granit_parser::{ErrorKind, Options, Parser};
 
-/// How many bytes may be parsed in all: the parser starts over for each line that is indented.
-const PARSED_BYTES_MAX: usize = 64 << 20;
+use crate::TextPosition;
 
-/// Returns whether the parser stopped at such a line.
-pub(super) fn is_indented_too_little(error: &serde_saphyr::Error) -> bool {
-    let serde_saphyr::Error::ExternalMessage { source, .. } = error else { return false };
-    matches!(&**source, ExternalMessageSource::Parser(error) if is_quoted_line(error))
-}
-
-fn is_quoted_line(error: &ScanError) -> bool {
-    matches!(error.kind(), ErrorKind::InvalidQuotedScalarIndent)
-}
-
-/// Returns the text with all such lines indented; `None` if that does not make it YAML, as when a closing quote is missing.
-pub(super) fn indented(text: &str) -> Option<String> {
-    let mut text = text.to_owned();
-    let mut parsed_bytes = 0;
-    while parsed_bytes <= PARSED_BYTES_MAX {
-        let Some(error) = Parser::new_from_str(&text).find_map(Result::err) else { return Some(text) };
-        if !is_quoted_line(&error) {
-            return None;
-        }
-        let start: usize = text.split_inclusive('\n').take(error.marker().line() - 1).map(str::len).sum();
-        let above = text[..start].lines().rfind(|line| !line.trim().is_empty())?;
-        let key_column = above.len() - above.trim_start_matches([' ', '-']).len();
-        text.insert_str(start, &" ".repeat(key_column + 1));
-        parsed_bytes += start;
-    }
-    None
+/// Returns the first such line of a text that is not YAML.
+pub(super) fn find_open_quote(text: &str) -> Option<TextPosition> {
+    Parser::new_from_str(text).find_map(Result::err)?;
+    let mut options = Options::default();
+    options.strict_indentation = true;
+    let error = Parser::new_from_str_with_options(text, options).find_map(Result::err)?;
+    let position =
+        TextPosition { line: error.marker().line() as u64, column: error.marker().col() as u64 + 1 };
+    matches!(error.kind(), ErrorKind::InvalidQuotedScalarIndent).then_some(position)
 }
 
 #[cfg(test)]
