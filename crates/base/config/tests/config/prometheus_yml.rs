@@ -449,7 +449,7 @@ fn the_name_of_a_receiver_has_no_secret_and_ignores_the_order_of_the_list() {
         "{url: 'http://b/write', name: given}",
     ];
     // Positions are stored under these names, so they never change.
-    let mut expected = ["http://a/write", "http://b/write#HASH1", "http://b/write#HASH2", "given"];
+    let mut expected = ["http://a/write", "http://b/write#bf3a6c1a", "http://b/write#57bb6d0e", "given"];
     assert_eq!(list_names(&entries), expected);
     entries.reverse();
     expected.reverse();

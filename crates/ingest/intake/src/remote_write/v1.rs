@@ -274,12 +274,12 @@ mod tests {
 
     #[test]
     fn names_the_histogram_that_it_leaves_out() {
-        let schema = nested(4, &[4 << 3, 20]);
+        let schema = nested(4, &[4 << 3, 106]);
         let good = nested(4, &integer(9, 6).0);
         let bytes = series(&[label(b"__name__", b"up"), schema.clone(), good, schema]);
         let decoded = decode_bytes(&bytes).unwrap();
         let reason = "histogram has an invalid schema, which must be between -4 and 8 for exponential buckets, or -53 for \
-                      custom buckets, got schema 10: series {__name__=\"up\"} (2 histograms refused)";
+                      custom buckets, got schema 53: series {__name__=\"up\"} (2 histograms refused)";
         let invalid = decoded.invalid.unwrap();
         assert_eq!((invalid.samples, invalid.example.as_str()), (2, reason));
         assert_eq!(decoded.request.series[0].histograms.len(), 1);

@@ -394,9 +394,9 @@ mod tests {
 
     #[test]
     fn a_refused_histogram_names_its_series() {
-        let bad = series(&[bytes(3, &[4 << 3, 20]), bytes(1, &[1, 2, 3, 4])]);
+        let bad = series(&[bytes(3, &[4 << 3, 106]), bytes(1, &[1, 2, 3, 4])]);
         let example = decode_request(&[symbols(), bad].concat()).unwrap().invalid.unwrap().example;
-        assert!(example.contains(r#"schema 10: series {__name__="up", job="a"}"#), "{example}");
+        assert!(example.contains(r#"schema 53: series {__name__="up", job="a"}"#), "{example}");
     }
 
     #[test]
