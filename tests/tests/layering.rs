@@ -115,6 +115,12 @@ const EXCEPTIONS: [LayerException; 15] = [
         reason: "a test needs a session that knows its cluster",
     },
     LayerException {
+        from: "tools",
+        to: "tests",
+        kind: DependencyKind::Dev,
+        reason: "a test needs a control group to contact",
+    },
+    LayerException {
         from: "server",
         to: "tests",
         kind: DependencyKind::Dev,
@@ -404,7 +410,8 @@ fn one_crate_lists_all_external_dependencies() {
     let packages = graph::packages(&metadata());
     // Only the fuzzers' feature needs it, along with a C++ compiler.
     let mut listed = BTreeSet::from(["libfuzzer-sys"]);
-    let mut used = BTreeSet::new();
+    // It is listed only to hold its version.
+    let mut used = BTreeSet::from(["zstd-sys"]);
     for package in &packages {
         let names = package.dependencies.iter().map(|dependency| dependency.name.as_str());
         let external = names.filter(|name| packages.iter().all(|own| own.name != *name));

@@ -120,7 +120,8 @@ async fn a_shard_without_a_leader_is_named() {
     let (status, text) = cluster.post(DELETE).await;
     assert_eq!(status, 503);
     assert!(text.contains("has no leader that answers"), "{text}");
-    assert_eq!(cluster.session.state().catalogue.deletes().count(), 0);
+    let is_open: Vec<_> = cluster.session.state().catalogue.deletes().map(|delete| delete.is_open).collect();
+    assert_eq!(is_open, [true], "the delete can be listed and cancelled");
 }
 
 #[tokio::test]

@@ -69,9 +69,12 @@ async fn the_boundary_between_head_and_block_does_not_show() {
     requested.sort();
     assert_eq!(requested, [format!("shard 1 from {}", 100_000), format!("shard 2 from {}", i64::MIN)]);
     assert_eq!(gateway.take_requested(), ["blocks 1"]);
-    // Nothing of this range is in the first shard's head.
+    // Both shards are asked whether they have late samples. Then only the second one's head is read.
     cluster.data("query?query=up[5s]&time=90").await;
-    assert_eq!(ingester.take_requested(), [format!("shard 2 from {}", i64::MIN)]);
+    let mut requested_next = ingester.take_requested();
+    assert_eq!(requested_next.pop(), Some(format!("shard 2 from {}", i64::MIN)));
+    requested_next.sort();
+    assert_eq!(requested_next, requested);
 }
 
 #[tokio::test]
@@ -119,7 +122,7 @@ async fn leaders_are_followed_and_remembered() {
         cluster.data("query?query=sum(up)&time=1&pushdown=false").await["result"][0]["value"],
         json!([1, "1"])
     );
-    assert_eq!(follower.take_requested().len(), 2);
+    assert_eq!(follower.take_requested().len(), 4, "both shards in one call, and then each by itself");
     cluster.data("query?query=sum(up)&time=1&pushdown=false").await;
     assert_eq!(follower.take_requested(), Vec::<String>::new());
     // The leader goes, comes back after an election, and the query waits for it.

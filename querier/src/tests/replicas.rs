@@ -143,14 +143,14 @@ async fn a_query_waits_for_an_election_before_it_takes_stale_data() {
 
 #[tokio::test]
 async fn no_read_falls_behind_an_earlier_one_or_a_delete() {
-    // The first of this request's questions goes to both shards, then the leader dies.
+    // The first of this request's questions goes to both shards in one call, then the leader dies.
     let path = "label/cluster/values";
     for (applied_index, status) in [(9, 503), (10, 200)] {
         let (cluster, leader, follower) = without_leader(stale(1), impatient()).await;
         follower.status.lock().applied_index = applied_index;
         *leader.down.lock() = None;
         let killed = || Some(Status::unavailable("killed"));
-        leader.faults.lock().extend([Box::new(|| None) as Box<_>, Box::new(|| None) as Box<_>]);
+        leader.faults.lock().push_back(Box::new(|| None));
         leader.faults.lock().extend((0..20).map(|_| Box::new(killed) as Box<_>));
         let (actual, body) = cluster.fetch(path).await;
         assert_eq!(actual, status, "{body}");

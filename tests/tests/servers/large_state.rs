@@ -1,6 +1,6 @@
 //! A control state that fits neither a log entry nor a message is restored, and reaches new members.
 
-use cluster::{ClusterLevel, ClusterSettings, ControlCommand, ControlState, MemberRole};
+use cluster::{ClusterLevel, ClusterSettings, ControlCommand, ControlState, Epoch, MemberRole};
 use model::{BlockId, BlockMeta, BlockRange};
 use proto::connect::{Connector, MESSAGE_BYTES_MAX};
 use tests::control::{LONG_LEASE, MemControl};
@@ -24,7 +24,13 @@ async fn restored(connector: &Connector, bytes: usize) -> MemControl {
     }
     let control = MemControl::new(connector, LONG_LEASE);
     control.plane.restore(Box::new(lost.clone()), "new", &[]).await.expect("it is committed");
-    assert!(control.state().catalogue == lost.catalogue);
+    let raise = ControlCommand::RaiseLevel {
+        level: ClusterLevel::LAST_RELEASE,
+        newest_member: Epoch(0),
+        release: String::new(),
+    };
+    lost.apply(raise);
+    assert!(control.state().catalogue == lost.catalogue, "a restore changes what a raise changes");
     control
 }
 

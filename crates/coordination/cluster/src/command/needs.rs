@@ -14,34 +14,9 @@ impl ControlCommand {
         let level = match self {
             Self::RaiseLevel { level, release, .. } => return (*level, release),
             Self::Restore { state, .. } => state.level,
-            Self::Join {
-                role:
-                    MemberRole::Scraper
-                    | MemberRole::Ingester
-                    | MemberRole::Gateway
-                    | MemberRole::Querier
-                    | MemberRole::Compactor
-                    | MemberRole::Ruler
-                    | MemberRole::Alertmanager,
-                ..
-            }
-            | Self::ChangeHistory {
-                change:
-                    HistoryChange::SetRetention { .. }
-                    | HistoryChange::OpenDelete { .. }
-                    | HistoryChange::OpenReplacement { .. }
-                    | HistoryChange::ReserveCopy { .. }
-                    | HistoryChange::KeepCopy { .. }
-                    | HistoryChange::CancelDelete { .. }
-                    | HistoryChange::FinalizeDeletes { .. }
-                    | HistoryChange::ForgetBlocks { .. }
-                    | HistoryChange::UnforgetBlocks { .. }
-                    | HistoryChange::Quarantine { .. }
-                    | HistoryChange::SetSelectorRules { .. }
-                    | HistoryChange::StartSelectorRules { .. }
-                    | HistoryChange::CountSeries { .. },
-            }
-            | Self::ChangePushed {
+            Self::Join { role, .. } => level_for_role(*role),
+            Self::ChangeHistory { change } => level_for_history(change),
+            Self::ChangePushed {
                 change:
                     PushedChange::Push(..) | PushedChange::NoteFailure { .. } | PushedChange::Delete { .. },
             }
@@ -88,5 +63,35 @@ impl ControlCommand {
             | Self::ChangeRules { .. } => ClusterLevel::FIRST,
         };
         (level, "")
+    }
+}
+
+fn level_for_role(role: MemberRole) -> ClusterLevel {
+    match role {
+        MemberRole::Scraper
+        | MemberRole::Ingester
+        | MemberRole::Gateway
+        | MemberRole::Querier
+        | MemberRole::Compactor
+        | MemberRole::Ruler
+        | MemberRole::Alertmanager => ClusterLevel::FIRST,
+    }
+}
+
+fn level_for_history(change: &HistoryChange) -> ClusterLevel {
+    match change {
+        HistoryChange::SetRetention { .. }
+        | HistoryChange::OpenDelete { .. }
+        | HistoryChange::OpenReplacement { .. }
+        | HistoryChange::ReserveCopy { .. }
+        | HistoryChange::KeepCopy { .. }
+        | HistoryChange::CancelDelete { .. }
+        | HistoryChange::FinalizeDeletes { .. }
+        | HistoryChange::ForgetBlocks { .. }
+        | HistoryChange::UnforgetBlocks { .. }
+        | HistoryChange::Quarantine { .. }
+        | HistoryChange::SetSelectorRules { .. }
+        | HistoryChange::StartSelectorRules { .. }
+        | HistoryChange::CountSeries { .. } => ClusterLevel::FIRST,
     }
 }
