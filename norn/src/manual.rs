@@ -146,6 +146,7 @@ static PAGES: &[(&str, &str)] = include_pages![
     "runbooks/NornSeriesRefused.md",
     "runbooks/NornShardAlmostFull.md",
     "runbooks/NornShardWithoutLeader.md",
+    "runbooks/NornSpokeDroppedSamples.md",
     "runbooks/NornSpokeSilent.md",
     "runbooks/NornTargetsNotScraped.md",
 ];
