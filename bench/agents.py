@@ -56,7 +56,9 @@ def start_sender(lab: Lab, args: argparse.Namespace, name: str, targets: Targets
         flags += [f"-remoteWrite.{flag}" for flag in (f"url={url}", "forcePromProto", f"tmpDataPath={system.home}/queue")]
         return systems.single_server(system, address, [f"{args.peers}/vmagent", *flags])
     flags = [f"--config.file={system.file('prometheus.yml', config)}", f"--storage.agent.path={system.home}/data"]
-    return systems.single_server(system, address, [f"{args.peers}/prometheus", "--agent", *flags, f"--web.listen-address={address}"])
+    return systems.single_server(
+        system, address, [f"{args.peers}/prometheus", "--agent", *flags, f"--web.listen-address={address}"]
+    )
 
 
 def main() -> None:

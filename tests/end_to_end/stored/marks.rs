@@ -1,4 +1,4 @@
-//! A stored directory whose position has passed to another name, and has a mark in its snapshot and in its log.
+//! A stored directory with a mark in its snapshot, whose position passes to another name in its log.
 
 use std::fs;
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ async fn stores_a_directory_with_a_mark() {
     wait_for_log(&norn, "snapshot taken, log truncated").await;
     drop(norn);
     let norn = start(release, dir.path(), &configure_receiver("127.0.0.1:2")).await;
-    wait_for_log(&norn, "cannot send stored samples; retrying shard=1 remote=\"http://127.0.0.1:2").await;
+    wait_for_log(&norn, "a receiver continues where its predecessor has stopped").await;
     let level = norn.api().data("/api/v1/status/cluster", &[]).await.expect("the status")["level"].clone();
     drop(norn);
     pack(dir.path(), &json!({}), &stored().join(format!("{}-level-{level}-marks", read_release(&binary))));

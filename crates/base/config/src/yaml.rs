@@ -94,14 +94,14 @@ pub(crate) fn read<T: YamlValue + Default>(text: &str) -> Result<T, ConfigError>
 
 /// Not generic, so that the library is compiled for it here, and not in each crate that reads a file.
 fn read_value(text: &str, read: &mut dyn FnMut(&mut dyn ValueReader)) -> Result<(), ConfigError> {
-    read_document(text, &mut |deserializer| ValueSeed(read).deserialize(deserializer))
+    read_text(text, &mut |deserializer| ValueSeed(read).deserialize(deserializer))
 }
 
 /// Reads a whole document from the library's deserializer.
 type ReadDocument<'a> = &'a mut dyn FnMut(Deserializer<'_, '_>) -> Result<(), Error>;
 
 /// Reads the text, and describes an error in the words of its file.
-fn read_document(text: &str, read: ReadDocument<'_>) -> Result<(), ConfigError> {
+fn read_text(text: &str, read: ReadDocument<'_>) -> Result<(), ConfigError> {
     deserialize(text, read).map_err(|error| describe(&error, text))
 }
 
@@ -142,7 +142,7 @@ pub fn read_yaml_documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, Co
 
 fn read_document<T: DeserializeOwned>(document: &YamlDocument<'_>) -> Result<Option<T>, ConfigError> {
     let mut file = None;
-    read_document(&document.text, &mut |deserializer| {
+    read_text(&document.text, &mut |deserializer| {
         file = Option::deserialize(deserializer)?;
         Ok(())
     })?;
