@@ -58,7 +58,6 @@ async fn a_cluster_below_it_is_refused_until_its_level_is_raised() {
     let load = SteadyLoad::on(&cluster, &["ingester-0", "ingester-1"]);
     let writing = tokio::spawn(load.clone().run());
     cluster.stop(WAITING).await;
-    // As the leader of the control group, this release would raise the level itself.
     until("another leader of the control group", async || {
         let leader = cluster.control_leader("ingester-0").await;
         if leader == WAITING { Err(leader) } else { Ok(()) }

@@ -5,8 +5,9 @@
 //! 3. It checks that the level is not on hold. A hold is a note in the object store, because it must outlive every leader.
 //! 4. It lets no member join, checks all members once more, and proposes the new level.
 //!
-//! Below [`ClusterLevel::MINIMUM`] no member of this release works, so steps 2 and 3 are skipped. A new cluster gets the highest
-//! level that all read. An old one gets that of the last release, which can then still come back.
+//! Below [`ClusterLevel::MINIMUM`] no member of this release works, so steps 2 and 3 are skipped if no other release is left, or the
+//! cluster is new. A new cluster gets the highest level that all read. An old one gets that of the last release, which can then
+//! still come back.
 //!
 //! Every ingester has a copy of the control log, so the leader waits for one that is down until it is back or forgotten.
 
@@ -128,11 +129,11 @@ impl LevelKeeper {
         now: Instant,
     ) -> Option<DueRaise<'_>> {
         self.note_level(state.level);
-        let Ok(level) = next_level(state, leases) else {
+        if next_level(state, leases).is_err() {
             self.memory.lock().readable_since = None;
             return None;
-        };
-        if !is_forced(state, level) {
+        }
+        if !is_forced(state, leases) {
             let is_first_look = self.memory.lock().readable_since.is_none();
             if !self.waited(self.rollback_period(state, leases), now) {
                 if is_first_look {
@@ -208,7 +209,7 @@ impl LevelKeeper {
         let level = match next_level(state, leases) {
             Err(LevelObstacle::Nothing) => return String::new(),
             Err(LevelObstacle::Members(names)) => return format!("waits for {}", list(&names)),
-            Ok(level) if is_forced(state, level) => return format!("becomes {level} now"),
+            Ok(level) if is_forced(state, leases) => return format!("becomes {level} now"),
             Ok(level) => level,
         };
         let memory = self.memory.lock();
@@ -225,9 +226,11 @@ impl LevelKeeper {
     }
 }
 
-/// Returns whether a raise waits for nothing, since it lets the members of this release begin their work.
-fn is_forced(state: &ControlState, level: ClusterLevel) -> bool {
-    state.check_level().is_err() && level >= ClusterLevel::LAST_RELEASE
+/// Returns whether a raise waits for nothing, since no member can work without it.
+fn is_forced(state: &ControlState, leases: &LeaseTable) -> bool {
+    let is_new = state.shard_map.shards.is_empty();
+    let needed = if is_new { ClusterLevel::LAST_RELEASE } else { ClusterLevel::NEWEST };
+    state.check_level().is_err() && readable(state, leases).is_ok_and(|level| level >= needed)
 }
 
 /// Returns the level of the next raise.
@@ -439,7 +442,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_cluster_at_the_minimum_or_with_an_old_member_waits_as_usual() {
-        for (level, other) in [(9, 11), (8, 9)] {
+        for (level, other) in [(9, 11), (8, 9), (8, 10)] {
             let mut cluster = TestMembers::running_at(level);
             cluster.hear("i0", MemberRole::Ingester, 11);
             cluster.hear("i1", MemberRole::Ingester, other);
