@@ -77,7 +77,7 @@ const LAYERS: [&[&str]; 15] = [
 ];
 
 /// Edges that the layers forbid and that stand nevertheless, each for a reason.
-const EXCEPTIONS: [LayerException; 15] = [
+const EXCEPTIONS: [LayerException; 16] = [
     LayerException {
         from: "promql",
         to: "head",

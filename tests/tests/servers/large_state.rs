@@ -1,7 +1,7 @@
 //! A control state that fits neither a log entry nor a message is restored, and reaches new members.
 
-use cluster::{ClusterLevel, ClusterSettings, ControlCommand, ControlState, Epoch, MemberRole};
-use model::{BlockId, BlockMeta, BlockRange};
+use cluster::{ClusterLevel, ClusterSettings, ControlCommand, ControlState, MemberRole};
+use model::{BlockId, BlockMeta, BlockRange, Epoch};
 use proto::connect::{Connector, MESSAGE_BYTES_MAX};
 use tests::control::{LONG_LEASE, MemControl};
 
