@@ -516,7 +516,10 @@ pub(crate) async fn wait_for_log(norn: &NornProcess, text: &str) {
 async fn pass_on(url: String, headers: axum::http::HeaderMap, body: Bytes) -> axum::response::Response {
     let request = reqwest::Client::new().post(url).headers(headers).body(body);
     let response = request.send().await.expect("the hub runs");
-    (response.status(), response.headers().clone(), response.bytes().await.expect("a body")).into_response()
+    let mut headers = response.headers().clone();
+    // A long response comes in chunks, but is passed on whole.
+    headers.remove(axum::http::header::TRANSFER_ENCODING);
+    (response.status(), headers, response.bytes().await.expect("a body")).into_response()
 }
 
 /// Starts a proxy before a hub. It answers with the returned status itself, unless that is 0.

@@ -5,9 +5,10 @@
 //!    pods do not count on each other, only the holder of a lease may stop.
 //! 2. A pod that goes for good, since the set shrank, first has others take over its replicas; so does any node with
 //!    `drain_on_stop`.
-//! 3. The logs that it leads are shipped, since the other ingesters may be stopping too.
-//! 4. Leadership goes to others: that costs writers a redirect instead of an election.
-//! 5. A group without other voters takes writes until the workers have stopped, so its log is shipped only then.
+//! 3. A shard without other voters sends its last samples to the receivers of remote write, since its disk may not come back.
+//! 4. The logs that it leads are shipped, since the other ingesters may be stopping too.
+//! 5. Leadership goes to others: that costs writers a redirect instead of an election.
+//! 6. A group without other voters takes writes until the workers have stopped, so its log is shipped only then.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -57,6 +58,9 @@ impl IngesterRole {
         if self.session.watch_old_cluster().borrow().is_none() {
             self.wait_for_others().await;
         }
+        let mut alone = self.shards.list();
+        alone.retain(|replica| replica.group.is_leader() && !has_other_voters(&replica.group));
+        self.receivers.flush(&alone).await;
         self.ship_led_logs(has_other_voters).await;
         let led: Vec<RaftGroup> = self.groups().into_iter().filter(RaftGroup::is_leader).collect();
         let gone = led.iter().map(|group| self.hand_over_one(group));

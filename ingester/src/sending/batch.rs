@@ -160,6 +160,14 @@ impl BatchBuilder {
                 let items = if is_late { &mut decoded.late } else { &mut decoded.in_order };
                 items.push(RemoteItem { labels: labels.clone(), what });
                 decoded.samples += 1;
+            } else {
+                static WARNING: std::sync::Once = std::sync::Once::new();
+                WARNING.call_once(|| {
+                    tracing::warn!(
+                        remote = self.client.config().name,
+                        "native histograms are sent only to receivers with send_native_histograms: true"
+                    );
+                });
             }
         }
         if self.client.config().sends_exemplars

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use cluster::ControlState;
 use config::RemoteWrite;
@@ -11,11 +12,15 @@ use proto::control::{ReceiverProgress, SkippedTimes};
 use remote_write_client::ReceiverClient;
 use session::ClusterSession;
 use tokio::sync::watch;
-use tracing::info;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
 
 use super::{admits_last_release, propose_change, upgrade};
 use crate::shard::positions::{PositionChange, SendPosition};
 use crate::shard::replica::ShardReplica;
+
+/// How long a stop waits for the receivers.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 type ClientsByName = BTreeMap<String, Arc<ReceiverClient>>;
 
@@ -27,11 +32,18 @@ pub(crate) struct ConfiguredReceivers {
     /// The receivers with which this process started. Only those can be from before an upgrade.
     first_names: Arc<OnceLock<BTreeSet<String>>>,
     session: Arc<ClusterSession>,
+    /// Cancelled when the process is about to stop. Samples then wait for no further ones.
+    pub(super) flushing: CancellationToken,
 }
 
 impl ConfiguredReceivers {
     pub(crate) fn new(session: Arc<ClusterSession>) -> Self {
-        Self { clients: watch::Sender::default(), first_names: Arc::default(), session }
+        Self {
+            clients: watch::Sender::default(),
+            first_names: Arc::default(),
+            session,
+            flushing: CancellationToken::new(),
+        }
     }
 
     /// Replaces the receivers. Unchanged ones keep their clients, so that their senders go on.
@@ -49,6 +61,25 @@ impl ConfiguredReceivers {
 
     pub(super) fn list_clients(&self) -> ClientsByName {
         self.clients.borrow().clone().unwrap_or_default()
+    }
+
+    /// Sends what some led shards have stored so far, as far as the receivers take it at once.
+    pub(crate) async fn flush(&self, shards: &[Arc<ShardReplica>]) {
+        self.flushing.cancel();
+        let began_ms = TimestampMs::now();
+        let deadline = tokio::time::Instant::now() + FLUSH_TIMEOUT;
+        let is_behind = |position: &SendPosition| {
+            position.waiting_since_ms().is_some_and(|since_ms| since_ms <= began_ms)
+        };
+        for replica in shards {
+            for name in self.list_clients().keys() {
+                let mut positions = replica.positions().subscribe();
+                let sent = positions.wait_for(|positions| !positions.0.get(name).is_some_and(is_behind));
+                if tokio::time::timeout_at(deadline, sent).await.is_err() {
+                    warn!(shard = %replica.shard, remote = name, "stopping with unsent samples; they are sent after a restart with this disk");
+                }
+            }
+        }
     }
 
     /// Gives each receiver a position in a shard's log. Called before each append, so that a new shard misses no sample.

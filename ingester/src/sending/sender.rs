@@ -210,14 +210,16 @@ impl ReceiverSender {
         }
     }
 
-    /// Waits until the next round is due: after the interval, or sooner if a request would be full.
+    /// Waits until the next round is due: after the interval, or sooner if a request would be full or the process stops.
     async fn wait_for_samples(&self, last_round: Instant) {
         let due = last_round + self.round_interval();
         let samples_max = self.client.config().queue.samples_per_send_max as u64;
         let mut next_check = last_round;
         while next_check < due {
             next_check = due.min(next_check + FULL_ROUND_INTERVAL);
-            sleep_until(next_check).await;
+            if self.shard.receivers.flushing.run_until_cancelled(sleep_until(next_check)).await.is_none() {
+                return sleep_until(last_round + ROUND_INTERVAL_MIN).await;
+            }
             if self.read_position(|position| Some(position.count_samples())) >= Some(samples_max) {
                 return;
             }

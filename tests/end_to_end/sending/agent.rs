@@ -46,6 +46,23 @@ async fn a_backlog_outlasts_a_kill_and_is_dropped_once_it_is_sent() {
 }
 
 #[tokio::test]
+async fn an_orderly_stop_sends_the_last_samples() {
+    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
+    let entry = json!({"url": format!("http://{}/api/v1/write", hub.address), "queue_config": {"batch_send_deadline": "1h"}});
+    let config = configure(near.path(), "east", &[entry]);
+    let mut norn = NornProcess::standalone(near.path(), free_ports(1), &[&config]).await;
+    let now_ms = exact_now_ms();
+    for time_ms in now_ms - 49..=now_ms {
+        let written = [series("m", &[], vec![(time_ms, 1.0)])];
+        until("an acknowledgement", async || RemoteWriter::new(&norn.address).write(&written).await).await;
+    }
+    norn.stop().await;
+    let found = hub.api().raw("m[1h]", now_ms).await.expect("an answer");
+    assert_eq!(found.iter().map(|(_, samples)| samples.len()).sum::<usize>(), 50, "{found:?}");
+}
+
+#[tokio::test]
 async fn at_the_limit_the_oldest_samples_go_and_are_reported() {
     let dir = tempfile::tempdir().expect("a directory");
     let target = ScrapeTarget::start("").await;
