@@ -21,8 +21,8 @@ class Modes(unittest.TestCase):
 
     def test_the_bucket_is_in_the_cloud_of_its_region(self) -> None:
         for region, domain in (("eu-west-1", "com"), ("cn-north-1", "com.cn"), ("eusc-de-east-1", "eu")):
-            config = Release(BUCKET, {"objectStore": {"region": region}}).file("norn.yml")
-            self.assertEqual(config["norn"]["objstore"]["config"]["endpoint"], f"s3.{region}.amazonaws.{domain}")
+            config = Release(BUCKET, {"objectStore": {"region": region}}).file("objstore.yml")
+            self.assertEqual(config["config"]["endpoint"], f"s3.{region}.amazonaws.{domain}")
 
     def test_a_hub_has_only_queriers_and_no_rights(self) -> None:
         release = Release(preset("hub"), {"doctor": {"enabled": False}})
