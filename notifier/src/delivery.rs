@@ -222,7 +222,7 @@ pub(crate) async fn ask(
 ) -> Result<Vec<u8>, DeliveryResponse> {
     let mut headers = HeaderMap::new();
     for (name, value) in request.headers {
-        match HeaderValue::from_str(&value) {
+        match HeaderValue::from_bytes(value.as_bytes()) {
             Ok(value) => drop(headers.insert(name_of(name), value)),
             Err(_) => {
                 let reason = format!("the value of {name} cannot be sent in a header");

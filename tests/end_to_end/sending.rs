@@ -505,6 +505,27 @@ async fn a_request_that_is_too_large_is_sent_in_parts() {
     wait_for_samples(&hub.api(), &[time_ms]).await;
 }
 
+#[tokio::test]
+async fn headers_may_have_any_letters() {
+    let [near, far] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let hub = NornProcess::standalone(far.path(), free_ports(1), &[]).await;
+    let url = format!("http://{}/api/v1/write", hub.address);
+    let answer = move |headers: axum::http::HeaderMap, body: Bytes| async move {
+        let has = |name: &str| headers.get(name).is_some_and(|value| value.as_bytes() == "zoë".as_bytes());
+        if !has("x-owner") || !has("x-team") {
+            return StatusCode::FORBIDDEN.into_response();
+        }
+        pass_on(url, headers, body).await
+    };
+    let mut entry = receiver("hub", &serve(Router::new().fallback(answer)).await, "0s");
+    entry["headers"] = json!({"X-Owner": "zoë"});
+    entry["http_headers"] = json!({"X-Team": {"values": ["zoë"]}});
+    let config = configure(near.path(), "east", &[entry]);
+    let norn = NornProcess::standalone(near.path(), free_ports(1), &[&config]).await;
+    let time_ms = write(&RemoteWriter::new(&norn.address), exact_now_ms()).await;
+    wait_for_samples(&hub.api(), &[time_ms]).await;
+}
+
 pub(crate) async fn wait_for_log(norn: &NornProcess, text: &str) {
     until(text, async || {
         let log = norn.log_text();

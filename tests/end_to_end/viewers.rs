@@ -15,7 +15,7 @@ const LARGE_READS: &str = "norn_querier_large_reads_total";
 /// Returns a client that sends Grafana's headers for a panel of the dashboard `shop`.
 pub(crate) fn view_panel(norn: &NornProcess, panel: &str) -> ApiClient {
     let headers = [("x-dashboard-uid", "shop"), ("x-panel-id", panel), ("x-grafana-user", "<b>zoë")]
-        .map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("a value")));
+        .map(|(name, value)| (name.parse().expect("a name"), value.as_bytes().try_into().expect("a value")));
     let client = reqwest::Client::builder().default_headers(headers.into_iter().collect()).build();
     ApiClient::over(norn.api().url(), client.expect("a client"))
 }

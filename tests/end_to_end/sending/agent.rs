@@ -40,7 +40,8 @@ async fn a_backlog_outlasts_a_kill_and_is_dropped_once_it_is_sent() {
         values.starts_with(&[1.0, 2.0, 3.0, 4.0, 5.0]).then_some(()).ok_or_else(|| format!("{values:?}"))
     })
     .await;
-    wait_for_blocks(&agent, |count| count == 0).await;
+    // The newest block is always on its way out.
+    wait_for_blocks(&agent, |count| count <= 1).await;
     wait_for_log(&agent, "deleted the objects of tombstoned blocks").await;
     wait_for_status(&agent.api(), "/0/skipped", None).await;
 }

@@ -66,7 +66,7 @@ fn secret_value(what: &str, text: &str) -> Result<HeaderValue, HttpClientError> 
         let text = format!("{what} contain characters that are invalid in a header");
         HttpClientError::BadRequest(ErrorReason::new(text, error))
     };
-    let mut value = HeaderValue::from_str(text).map_err(to_error)?;
+    let mut value = HeaderValue::from_bytes(text.as_bytes()).map_err(to_error)?;
     value.set_sensitive(true);
     Ok(value)
 }

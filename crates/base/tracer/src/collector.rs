@@ -68,7 +68,10 @@ impl SpanCollector {
         let url = tracing.collector.clone();
         let timeout = Duration::from_millis(tracing.timeout_ms);
         let header = |(name, value): (&String, &String)| {
-            Some((HeaderName::from_bytes(name.as_bytes()).ok()?, HeaderValue::from_str(value).ok()?))
+            Some((
+                HeaderName::from_bytes(name.as_bytes()).ok()?,
+                HeaderValue::from_bytes(value.as_bytes()).ok()?,
+            ))
         };
         let mut headers: HeaderMap = tracing.span_headers.iter().filter_map(header).collect();
         headers.insert(USER_AGENT, AGENT);

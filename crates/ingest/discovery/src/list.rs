@@ -183,7 +183,8 @@ impl ListClient {
 
     /// Adds a header to all further requests.
     pub(crate) fn set_header(&mut self, name: HeaderName, text: &str) -> anyhow::Result<()> {
-        let mut value = HeaderValue::from_str(text).map_err(|_| anyhow!("{name} cannot hold this text"))?;
+        let mut value =
+            HeaderValue::from_bytes(text.as_bytes()).map_err(|_| anyhow!("{name} cannot hold this text"))?;
         value.set_sensitive(name == AUTHORIZATION);
         self.headers.insert(name, value);
         Ok(())

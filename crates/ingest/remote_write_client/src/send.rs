@@ -50,7 +50,10 @@ impl RemoteSender {
         let mut headers = HeaderMap::new();
         for (name, value) in &config.headers {
             let name = HeaderName::try_from(name.as_str()).map_err(|error| to_error(error.to_string()))?;
-            headers.insert(name, HeaderValue::from_str(value).map_err(|error| to_error(error.to_string()))?);
+            headers.insert(
+                name,
+                HeaderValue::from_bytes(value.as_bytes()).map_err(|error| to_error(error.to_string()))?,
+            );
         }
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static("snappy"));
         headers.insert(USER_AGENT, HeaderValue::from_static(concat!("Norn/", env!("CARGO_PKG_VERSION"))));

@@ -129,7 +129,10 @@ fn rules(config: WebConfig, files: &mut FollowedFiles) -> anyhow::Result<AccessR
     }
     for (name, value) in &config.headers {
         let to_error = || anyhow!("http_server_config.headers.{name}: invalid header value");
-        rules.headers.push((name.parse().map_err(|_| to_error())?, value.parse().map_err(|_| to_error())?));
+        rules.headers.push((
+            name.parse().map_err(|_| to_error())?,
+            value.as_bytes().try_into().map_err(|_| to_error())?,
+        ));
     }
     rules.limiter = config.rate_limit.map(|limit| RateLimiter::new(limit.interval, limit.burst));
     if let Some(tls) = &config.tls {

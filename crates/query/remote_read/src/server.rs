@@ -56,7 +56,10 @@ pub(crate) struct ReadServer {
 impl ReadServer {
     pub(crate) fn new(config: RemoteRead) -> Self {
         let header = |(name, value): (&String, &String)| {
-            Some((HeaderName::from_bytes(name.as_bytes()).ok()?, HeaderValue::from_str(value).ok()?))
+            Some((
+                HeaderName::from_bytes(name.as_bytes()).ok()?,
+                HeaderValue::from_bytes(value.as_bytes()).ok()?,
+            ))
         };
         let mut headers: HeaderMap = config.request_headers.iter().filter_map(header).collect();
         for (name, value) in [

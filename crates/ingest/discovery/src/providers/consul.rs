@@ -97,7 +97,10 @@ lenient! {
 impl ConsulDiscoverer {
     pub(crate) fn new(catalogue: &ConsulDiscovery) -> Self {
         let mut headers = HeaderMap::from_iter([(USER_AGENT, AGENT)]);
-        let token = catalogue.token.as_ref().and_then(|token| HeaderValue::from_str(token.expose()).ok());
+        let token = catalogue
+            .token
+            .as_ref()
+            .and_then(|token| HeaderValue::from_bytes(token.expose().as_bytes()).ok());
         if let Some(mut token) = token {
             token.set_sensitive(true);
             headers.insert("x-consul-token", token);
