@@ -117,6 +117,8 @@ impl RemoteStore for GcsConfig {
             .with_client_options(client.options)
             .with_http_connector(BucketConnector(client.http))
             .with_retry(retries)
+            // Batches need the JSON API, which an endpoint or a proxy for the XML API may lack.
+            .with_disable_bulk_delete(true)
             .build()
             .map_err(|error| build_error(&self.bucket, error))?;
         Ok((store, Some(FirstWriteCheck::default())))
