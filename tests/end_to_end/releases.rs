@@ -30,7 +30,10 @@ pub(crate) async fn await_level(api: &ApiClient, level: ClusterLevel) {
 /// Waits until the status explains with these first words why the level is not higher, and returns the level.
 pub(crate) async fn await_next_level(api: &ApiClient, words: &str) -> ClusterLevel {
     until(words, async || {
-        let status = api.data("/api/v1/status/cluster", &[]).await?;
+        // The response has a warning while an ingester waits.
+        let (_, text) = api.get("/api/v1/status/cluster").await?;
+        let response: serde_json::Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
+        let status = &response["data"];
         match status["nextLevel"].as_str() {
             Some(next) if next.starts_with(words) => {
                 Ok(serde_json::from_value(status["level"].clone()).expect("a level"))
