@@ -24,6 +24,7 @@ const DELETE: &str = "admin/tsdb/delete_series?match[]=up&start=1&end=90";
 struct TestIngester {
     taken: Mutex<Vec<(u32, DeleteOrder)>>,
     leader: Option<&'static str>,
+    asked: watch::Sender<bool>,
 }
 
 #[tonic::async_trait]
@@ -38,6 +39,7 @@ impl Ingest for TestIngester {
     }
 
     async fn delete(&self, request: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
+        self.asked.send_replace(true);
         if self.leader.is_some() {
             return Err(not_leader(self.leader));
         }
@@ -112,13 +114,18 @@ async fn a_delete_is_acknowledged_when_all_know_of_it() {
 #[tokio::test]
 async fn a_shard_without_a_leader_is_named() {
     let cluster = found(AdminApi::On).await;
-    tokio::time::pause();
-    let nobody = || TestIngester { leader: Some("ingester-1"), ..TestIngester::default() };
+    let (asked, mut is_asked) = watch::channel(false);
+    let nobody =
+        || TestIngester { leader: Some("ingester-1"), asked: asked.clone(), ..TestIngester::default() };
     for name in ["ingester-1", "ingester-2"] {
         cluster.connector.serve_in_process(name, Routes::new(IngestServer::new(nobody())));
     }
-    let (status, text) = cluster.post(DELETE).await;
-    assert_eq!(status, 503);
+    let ((status, text), ()) = tokio::join!(cluster.post(DELETE), async {
+        // The control group commits on a thread of its own, and a paused clock would not wait for that.
+        is_asked.wait_for(|is_asked| *is_asked).await.expect("the ingesters live");
+        tokio::time::pause();
+    });
+    assert_eq!(status, 503, "{text}");
     assert!(text.contains("has no leader that answers"), "{text}");
     let is_open: Vec<_> = cluster.session.state().catalogue.deletes().map(|delete| delete.is_open).collect();
     assert_eq!(is_open, [true], "the delete can be listed and cancelled");
