@@ -109,6 +109,13 @@ has_passed() {
 # Prints the table, and fails unless all these stages have passed.
 report() {
     local stage result seconds failed=()
+    # Whoever sees only the end of a long output still learns why a stage failed.
+    for stage; do
+        if ! has_passed "$stage" && [ -f "$results/$stage.log" ]; then
+            printf '\n==== the end of %s\n' "$stage"
+            tail -n 12 "$results/$stage.log" | cut -c 1-600
+        fi
+    done
     printf '\n%-14s %-8s %7s\n' STAGE RESULT SECONDS
     for stage; do
         result=KILLED seconds=-
@@ -138,7 +145,9 @@ run_stages() {
         ;;
     --failed)
         for stage in "${all[@]}"; do
-            if ! has_passed "$stage"; then run_stage "$stage"; fi
+            has_passed "$stage" && continue
+            rm -f "$results/$stage.log"
+            run_stage "$stage"
         done
         report "${all[@]}"
         ;;
@@ -146,7 +155,10 @@ run_stages() {
         for stage; do
             declare -F "stage_$stage" >/dev/null || { echo "no stage $stage; there are: ${all[*]}" >&2; exit 2; }
         done
-        for stage; do run_stage "$stage"; done
+        for stage; do
+            rm -f "$results/$stage.log"
+            run_stage "$stage"
+        done
         report "$@"
         ;;
     esac
