@@ -36,6 +36,10 @@ impl ClusterLevel {
     pub const ACKNOWLEDGEMENTS: Self = Self(10);
     /// Since this level a position of remote write marks the requests that are under way, and can pass to another name.
     pub const SEND_MARKS: Self = Self(11);
+    /// Since this level a total of deltas is repeated just before each delta raises it.
+    pub const PREVIOUS_TOTALS: Self = Self(11);
+    /// Since this level pushed samples name their sender, and shards decide among the senders of each series.
+    pub const SAMPLE_SENDERS: Self = Self(11);
 }
 
 /// Levels that change the effect of a command. They stay for good, since old logs must replay into the same state.
@@ -58,12 +62,18 @@ impl ClusterLevel {
     pub const ALERT_RESERVE: Self = Self(6);
     /// Since this level a majority of the ingesters changes each of the settings in the control state, whatever the others ask for.
     pub const SETTINGS_BY_MAJORITY: Self = Self(9);
+    /// Since this level an external label that is removed no longer means the cluster.
+    pub const FORGOTTEN_LABELS: Self = Self(11);
+    /// Since this level the catalogue remembers deletes, so that imports leave their samples out.
+    pub const PAST_DELETES: Self = Self(11);
 }
 
 /// Levels that say how to read what a cluster has stored. They stay for good too.
 impl ClusterLevel {
     /// Rules read only their own cluster by default, if the cluster was bootstrapped at this level or a later one.
     pub const OWN_RULE_SCOPE: Self = Self(4);
+    /// No series is stored with a label of the bootstrap, if that was at this level or a later one.
+    pub const OMITTED_LABELS: Self = Self(4);
     /// Since this level the bucket names its owner, and leaders ship their logs to it.
     pub const OWNED_BUCKET: Self = Self(4);
 }
