@@ -255,8 +255,14 @@ async fn an_import_fills_what_is_missing_and_names_overlaps_and_gaps() {
     assert!(output.contains(" 0 series, 0 samples"), "{output}");
 
     crate::recovery::delete(&api, "theirs").await;
+    // A newer copy of the source has the same samples in another block.
+    write_minutes(dir, BlockRange::from_ms(at(100), at(480)));
+    for output in [import(&["--dry-run"]), import(&[])] {
+        assert!(output.contains("since they were deleted in the cluster"), "{output}");
+    }
+    expect("absent_over_time(theirs[1d])", 1.0).await;
     let output = import(&["--again"]);
-    assert!(output.contains(" 480 samples") && output.contains("repeat those deletes"), "{output}");
+    assert!(output.contains(" 480 samples") && !output.contains("deleted"), "{output}");
     expect("count_over_time(theirs[1d])", 480.0).await;
     import(&["--again", "--interleave"]);
     expect("count_over_time(both[1d])", 770.0).await;

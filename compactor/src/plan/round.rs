@@ -55,6 +55,14 @@ pub fn retention_round(
         let change = HistoryChange::FinalizeDeletes { deletes, at_ms: now_ms, fence: fence.clone() };
         commands.push(ControlCommand::ChangeHistory { change });
     }
+    let ages_ms =
+        [rules.raw_ms, rules.five_minutes_ms, rules.hour_ms].map(|age_ms| age_ms.unwrap_or(i64::MAX));
+    let kept_from_ms = now_ms.saturating_sub(ages_ms.into_iter().fold(0, i64::max));
+    let deletes = catalogue.expired_past_deletes(now_ms, kept_from_ms);
+    if !deletes.is_empty() {
+        let change = HistoryChange::ForgetDeletes { deletes, fence: fence.clone() };
+        commands.push(ControlCommand::ChangeHistory { change });
+    }
     let mut by_reason: BTreeMap<String, Vec<BlockId>> = BTreeMap::new();
     for (id, retention_ms) in expired.by_time {
         let length = model::time::format_duration_ms(retention_ms.max(0) as u64);

@@ -21,6 +21,7 @@ mod late;
 mod losses;
 mod only_copy;
 mod pages;
+mod past_deletes;
 mod rebuild;
 mod replacements;
 mod retention;
@@ -157,6 +158,9 @@ pub struct Catalogue {
     /// Cancelled deletes, the latest last. Level 4.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     cancelled_deletes: Vec<DeleteId>,
+    /// The deletes that imports apply. Level 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    past_deletes: Option<Arc<past_deletes::PastDeletes>>,
     /// How often deleted samples were brought back. Level 4.
     #[serde(default, skip_serializing_if = "is_zero")]
     restorations: u64,

@@ -162,13 +162,17 @@ impl DeleteOrder {
         self.selectors.iter().map(|matchers| selector_text(matchers)).collect()
     }
 
+    pub(crate) fn selectors_bytes(&self) -> usize {
+        let text = |matcher: &MatcherText| matcher.name.len() + matcher.op.len() + matcher.value.len();
+        self.selectors.iter().flatten().map(text).sum()
+    }
+
     /// Checks the order itself.
     ///
     /// # Errors
     /// If its selectors do not compile or are too long.
     pub fn check(&self) -> Result<(), InvalidDelete> {
-        let text = |matcher: &MatcherText| matcher.name.len() + matcher.op.len() + matcher.value.len();
-        let bytes: usize = self.selectors.iter().flatten().map(text).sum();
+        let bytes = self.selectors_bytes();
         if bytes > DELETE_SELECTORS_BYTES_MAX {
             return Err(InvalidDelete::TooLong(bytes));
         }

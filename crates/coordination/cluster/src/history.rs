@@ -1,4 +1,4 @@
-//! Changes that remove stored samples or bring them back. All need level 4.
+//! Changes that remove stored samples or bring them back. All need level 4, unless they name another.
 //!
 //! Invariant: none of them alone makes a removal final. That takes the end of the undo window, or
 //! [`crate::ControlCommand::CleanDeletes`].
@@ -24,6 +24,13 @@ pub enum HistoryChange {
         undo_ms: i64,
         /// When it was proposed.
         at_ms: TimestampMs,
+        /// Lease of the proposer.
+        fence: LeaseFence,
+    },
+    /// Forgets deletes that were remembered for imports. Level 11.
+    ForgetDeletes {
+        /// Their ids.
+        deletes: Vec<DeleteId>,
         /// Lease of the proposer.
         fence: LeaseFence,
     },

@@ -46,7 +46,7 @@ use control::ImportCluster;
 use retention::KeptFor;
 use source::{BlockSource, SourceListing};
 use stored::StoredSamples;
-use transfer::{Destination, UnitTransfer};
+use transfer::{Destination, PastDeletes, UnitTransfer};
 use work::ImportWork;
 pub(crate) use work::USUAL_REPLICA_LABELS;
 
@@ -83,7 +83,8 @@ async fn import(flags: &ImportFlags) -> Result<(), FatalError> {
     let stored = StoredSamples::new(target.cluster.contact(), Arc::clone(&target.objects));
     let mut failed_units = 0;
     if work.open_units().next().is_some() {
-        let transfer = UnitTransfer::new(&source, &work, (!flags.interleave).then_some(&stored));
+        let deletes = if flags.again { PastDeletes::Ignored } else { PastDeletes::Applied };
+        let transfer = UnitTransfer::new(&source, &work, (!flags.interleave).then_some(&stored), deletes);
         failed_units = Box::pin(target.run(transfer, &state, flags)).await?;
     } else if work.is_done() {
         println!("everything is imported already; --again imports it once more");

@@ -110,6 +110,7 @@ impl Catalogue {
         for entry in self.blocks.matching_mut(|entry| entry.deletes.contains_key(&id)) {
             Arc::make_mut(entry).deletes.remove(&id);
         }
+        self.cancel_past_delete(id);
         self.cancelled_deletes.push(id);
         let surplus = self.cancelled_deletes.len().saturating_sub(DELETES_REMEMBERED_MAX);
         self.cancelled_deletes.drain(..surplus);

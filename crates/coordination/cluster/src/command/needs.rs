@@ -80,6 +80,7 @@ fn level_for_role(role: MemberRole) -> ClusterLevel {
 
 fn level_for_history(change: &HistoryChange) -> ClusterLevel {
     match change {
+        HistoryChange::ForgetDeletes { .. } => ClusterLevel::PAST_DELETES,
         HistoryChange::SetRetention { .. }
         | HistoryChange::OpenDelete { .. }
         | HistoryChange::OpenReplacement { .. }

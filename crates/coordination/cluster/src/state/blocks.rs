@@ -50,7 +50,12 @@ impl ControlState {
         if let Some(missing) = self.shard_ids().find(|id| shards.iter().all(|taken| taken.shard != *id)) {
             return Err(StateError::Conflict(format!("the delete is missing in the log of shard {missing}")));
         }
-        Arc::make_mut(&mut self.catalogue).request_delete(order, shards, at_ms)?;
+        let catalogue = Arc::make_mut(&mut self.catalogue);
+        let opened = catalogue.delete(order.id).filter(|request| request.is_open).cloned();
+        catalogue.request_delete(order, shards, at_ms)?;
+        if let Some(request) = opened.filter(|_| self.level >= crate::ClusterLevel::PAST_DELETES) {
+            catalogue.remember_delete(&request);
+        }
         Ok(ControlResponse::Done)
     }
 }

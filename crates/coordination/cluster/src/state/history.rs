@@ -38,6 +38,9 @@ impl ControlState {
             HistoryChange::FinalizeDeletes { deletes, at_ms, fence } => {
                 self.edit_under(&fence, |all, version| all.expire_deletes(&deletes, at_ms, version))
             }
+            HistoryChange::ForgetDeletes { deletes, fence } => {
+                self.edit_under(&fence, |all, _| all.forget_past_deletes(&deletes))
+            }
             HistoryChange::ForgetBlocks { ids, at_ms } => {
                 self.try_edit(|all, version| all.forget(&ids, at_ms, version))
             }

@@ -91,6 +91,7 @@ fn role_of_change(change: &HistoryChange) -> MemberRole {
         | HistoryChange::SetSelectorRules { .. }
         | HistoryChange::CountSeries { .. }
         | HistoryChange::FinalizeDeletes { .. }
+        | HistoryChange::ForgetDeletes { .. }
         | HistoryChange::Quarantine { .. } => MemberRole::Compactor,
         HistoryChange::ReserveCopy { .. }
         | HistoryChange::KeepCopy { .. }

@@ -62,7 +62,7 @@ pub struct ImportFlags {
     /// Only samples before this time, in the same forms
     #[arg(long = "end", value_name = "TIME", value_parser = time_ms)]
     pub(crate) end_ms: Option<TimestampMs>,
-    /// Re-import data that was imported before, such as after an accidental delete
+    /// Re-import data that was imported before, and samples that were deleted in the cluster
     #[arg(long = "again")]
     pub(crate) again: bool,
     /// Also import samples of times at which the cluster has their series; those of another server then distort rates and counts

@@ -40,22 +40,33 @@ pub(super) struct StoredTimes {
     pub(super) markers: Vec<TimestampMs>,
 }
 
-/// What an import leaves out because the cluster has the series at that time.
+/// What an import leaves out because the cluster has the series at that time, or has deleted it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ImportOverlap {
     /// Samples, or points of downsampled data.
     samples: u64,
     /// From the first of them to the last.
     range: Option<TimeRange>,
+    /// How many further ones were deleted in the cluster.
+    deleted: u64,
 }
 
 impl ImportOverlap {
     pub(super) fn add(&mut self, other: Self) {
         self.samples += other.samples;
+        self.deleted += other.deleted;
         self.range = match (self.range, other.range) {
             (Some(own), Some(more)) => Some(TimeRange::new(own.start.min(more.start), own.end.max(more.end))),
             (own, more) => own.or(more),
         };
+    }
+
+    /// Returns a line for the report; `None` if no deleted sample was met.
+    pub(super) fn describe_deleted(&self) -> Option<String> {
+        let samples = Some(self.deleted).filter(|samples| *samples > 0)?;
+        Some(format!(
+            "deleted: {samples} samples are left out, since they were deleted in the cluster; --again imports them"
+        ))
     }
 
     /// Returns a line for the report; `None` if nothing overlaps.
@@ -116,15 +127,41 @@ impl StoredCoverage {
         let Some(runs) = self.runs.get(labels) else { return ImportOverlap::default() };
         match series {
             ImportedSeries::Raw(samples) => remove_times(samples, &with_margins(runs, &samples.timestamps)),
-            ImportedSeries::Aggregates(SeriesAggregates { points, count, sum, min, max }) => {
-                let covered = runs.iter().map(|run| touched_intervals(run.range, resolution_ms)).collect();
-                for column in [count, sum, min, max] {
-                    remove_times(column, &covered);
-                }
-                remove_times(points, &covered)
+            ImportedSeries::Aggregates(aggregates) => {
+                remove_intervals(aggregates, runs.iter().map(|run| run.range), resolution_ms)
             }
         }
     }
+}
+
+/// Removes from a series what was deleted at some times, and returns that. Of downsampled data it removes whole intervals.
+pub(super) fn remove_deleted(
+    series: &mut ImportedSeries,
+    deleted: &TimeRanges,
+    resolution_ms: i64,
+) -> ImportOverlap {
+    if deleted.is_empty() {
+        return ImportOverlap::default();
+    }
+    let removed = match series {
+        ImportedSeries::Raw(samples) => remove_times(samples, deleted),
+        ImportedSeries::Aggregates(aggregates) => {
+            remove_intervals(aggregates, deleted.as_slice().iter().copied(), resolution_ms)
+        }
+    };
+    ImportOverlap { deleted: removed.samples, ..ImportOverlap::default() }
+}
+
+fn remove_intervals(
+    SeriesAggregates { points, count, sum, min, max }: &mut SeriesAggregates,
+    ranges: impl Iterator<Item = TimeRange>,
+    resolution_ms: i64,
+) -> ImportOverlap {
+    let covered = ranges.map(|range| touched_intervals(range, resolution_ms)).collect();
+    for column in [count, sum, min, max] {
+        remove_times(column, &covered);
+    }
+    remove_times(points, &covered)
 }
 
 /// Widens a range to the borders of the intervals that it touches; a resolution of 0 leaves it as it is.
@@ -203,7 +240,7 @@ fn remove_times(samples: &mut Samples, covered: &TimeRanges) -> ImportOverlap {
     let range = TimeRange::new(samples.timestamps[*first], samples.timestamps[*last]);
     let all = std::mem::take(samples);
     samples.extend_from(&all, kept.iter().copied());
-    ImportOverlap { samples: removed.len() as u64, range: Some(range) }
+    ImportOverlap { samples: removed.len() as u64, range: Some(range), deleted: 0 }
 }
 
 #[cfg(test)]

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use block::{ImportedSeries, MergedBlock, SplitLimits};
 use cluster::{ClusterSettings, ShardMap};
 use model::{BlockId, LabelSet, Samples};
-use selection::{ReplicaDedup, SeriesKind, chain, merge_replicas};
+use selection::{DeleteSet, ReplicaDedup, SeriesKind, chain, merge_replicas};
 use tsdb::{SeriesCursor, SeriesEntry, TsdbBlock, TsdbError};
 
 use super::aggregates;
-use super::coverage::{ImportOverlap, StoredCoverage};
+use super::coverage::{ImportOverlap, StoredCoverage, remove_deleted};
 use super::outputs::{OutputDivider, OutputPart, SeriesLocation};
 use super::plan::identify_server;
 use super::units::PlannedUnit;
@@ -40,6 +40,8 @@ pub(super) struct OpenUnit {
     pub(super) inputs: Vec<Arc<TsdbBlock>>,
     /// What the cluster has already, and is left out.
     pub(super) stored: StoredCoverage,
+    /// What the cluster has deleted in the unit's time, and is left out too.
+    pub(super) deletes: DeleteSet,
 }
 
 impl OpenUnit {
@@ -120,6 +122,8 @@ impl OpenUnit {
         let mut merged = Vec::new();
         for (labels, copies) in copies {
             let mut series = self.merge(cursors, copies)?;
+            let deleted = self.deletes.for_series(&labels);
+            overlap.add(remove_deleted(&mut series, &deleted, self.planned.resolution_ms));
             overlap.add(self.stored.remove_from(&labels, &mut series, self.planned.resolution_ms));
             merged.push((labels, series));
         }
@@ -265,8 +269,12 @@ mod tests {
                 splits_ms: BTreeSet::new(),
             };
             let [planned] = <[_; 1]>::try_from(units::cut(&[source.meta()], &rules)).expect("one unit");
-            let unit =
-                OpenUnit { planned, inputs: vec![Arc::new(source)], stored: StoredCoverage::default() };
+            let unit = OpenUnit {
+                planned,
+                inputs: vec![Arc::new(source)],
+                stored: StoredCoverage::default(),
+                deletes: DeleteSet::default(),
+            };
             let found = imported(&unit, &settings).await;
             let with_site = |labels: &LabelSet| {
                 let mut builder = labels.to_builder();

@@ -216,6 +216,7 @@ impl CoverageBuilder {
     ) -> Result<(), ChunkError> {
         let mut samples = Samples::default();
         chunk::read_merged(chunks, range.start, range.end, &mut samples)?;
+        samples.remove_previous_totals();
         self.coverage.add(self.external.canonical(stored), &samples, resolution_ms);
         Ok(())
     }

@@ -10,6 +10,7 @@ use cluster::{ControlState, ImportUnit};
 use futures::{StreamExt as _, TryStreamExt as _};
 use model::BlockMeta;
 use object_store::ObjectStore;
+use selection::{DeleteSet, SeriesDelete};
 use server::fatal::FatalError;
 use tsdb::TsdbBlock;
 
@@ -51,12 +52,20 @@ pub(super) enum Destination<'a> {
     Cluster(&'a ImportSession, &'a Arc<dyn ObjectStore>),
 }
 
+/// What becomes of the samples that were deleted in the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PastDeletes {
+    Applied,
+    Ignored,
+}
+
 /// An import in progress.
 pub(super) struct UnitTransfer<'a> {
     source: &'a BlockSource,
     work: &'a ImportWork,
     /// `None` if samples are imported whatever the cluster has.
     stored: Option<&'a StoredSamples>,
+    deletes: PastDeletes,
     /// The foreign blocks that this unit or a later one reads, by their position.
     opened: BTreeMap<usize, (Arc<TsdbBlock>, OpenedBlock)>,
     progress: Arc<Progress>,
@@ -69,12 +78,14 @@ impl<'a> UnitTransfer<'a> {
         source: &'a BlockSource,
         work: &'a ImportWork,
         stored: Option<&'a StoredSamples>,
+        deletes: PastDeletes,
     ) -> Self {
         let total = work.open_units().map(|planned| planned.samples).sum();
         Self {
             source,
             work,
             stored,
+            deletes,
             opened: BTreeMap::new(),
             progress: Arc::new(Progress::for_samples(total)),
             tally: ImportTally::default(),
@@ -93,7 +104,7 @@ impl<'a> UnitTransfer<'a> {
     pub(super) async fn all(&mut self, destination: Destination<'_>) -> Result<usize, FatalError> {
         let outcome = self.each_unit(destination).await;
         self.progress.finish();
-        if let Some(line) = self.overlap.describe() {
+        for line in self.overlap.describe().into_iter().chain(self.overlap.describe_deleted()) {
             println!("{line}");
         }
         outcome
@@ -151,23 +162,46 @@ impl<'a> UnitTransfer<'a> {
         coverage.map_err(|error| stop("reading which samples the cluster has", &error))
     }
 
+    /// Returns the deletes of a unit's time, cut to that time.
+    fn find_deletes(&self, planned: &PlannedUnit, state: &ControlState) -> Result<DeleteSet, FatalError> {
+        let range = planned.unit.range;
+        let mut deletes = Vec::new();
+        for order in state.catalogue.past_deletes() {
+            if self.deletes == PastDeletes::Applied && range.overlaps(&order.range()) {
+                let delete = session::compile_delete(state, &order)
+                    .map_err(|error| stop("reading a delete", &error))?;
+                deletes.push(Arc::new(SeriesDelete {
+                    range: delete.range.intersect(&range.closed()),
+                    ..delete
+                }));
+            }
+        }
+        Ok(DeleteSet::new(deletes))
+    }
+
     async fn open_unit(
         &mut self,
         planned: &PlannedUnit,
         stored: StoredCoverage,
+        state: &ControlState,
     ) -> Result<Arc<OpenUnit>, ImportError> {
         let mut inputs = Vec::new();
         for at in &planned.blocks {
             inputs.push(self.open(*at).await?);
         }
-        Ok(Arc::new(OpenUnit { planned: planned.clone(), inputs, stored }))
+        Ok(Arc::new(OpenUnit {
+            planned: planned.clone(),
+            inputs,
+            stored,
+            deletes: self.find_deletes(planned, state)?,
+        }))
     }
 
     async fn compare_unit(&mut self, planned: &PlannedUnit, state: &ControlState) -> Result<(), ImportError> {
         let stored = self.coverage(planned).await?;
         // Most units lie before the cluster's first sample, and need not be fetched.
-        if !stored.is_empty() {
-            let unit = self.open_unit(planned, stored).await?;
+        if !stored.is_empty() || !self.find_deletes(planned, state)?.is_empty() {
+            let unit = self.open_unit(planned, stored, state).await?;
             for part in divide(&unit, state).await? {
                 let unit = Arc::clone(&unit);
                 self.overlap.add(blocking(move || unit.find_overlap(&part)).await?);
@@ -184,7 +218,7 @@ impl<'a> UnitTransfer<'a> {
         objects: &Arc<dyn ObjectStore>,
     ) -> Result<(), ImportError> {
         let stored = self.coverage(planned).await?;
-        let unit = self.open_unit(planned, stored).await?;
+        let unit = self.open_unit(planned, stored, &importer.state()).await?;
         let state = importer.state();
         let parts = divide(&unit, &state).await?;
         let claimed = importer.claim(&planned.unit, parts.len().max(1) as u32).await;

@@ -150,7 +150,9 @@ impl ImportWork {
                 .is_some_and(|finest_ms| finest_ms != planned.resolution_ms)
         };
         let was_deleted = |planned: &&PlannedUnit| {
-            catalogue.deletes().any(|delete| planned.unit.range.overlaps(&delete.order.range()))
+            catalogue
+                .deletes_forgotten_until_ms()
+                .is_some_and(|until_ms| planned.unit.range.start <= until_ms)
         };
         let lacks_tenant = |planned: &&PlannedUnit| {
             planned.labels.added().is_empty()
@@ -159,7 +161,7 @@ impl ImportWork {
         let spans = [
             (
                 span(self.open_units().filter(was_deleted)),
-                "series were deleted, and return if the source has them: repeat those deletes after the import",
+                "the cluster no longer knows its oldest deletes: their series return if the source has them",
             ),
             (
                 span(self.open_units().filter(lacks_tenant)),
