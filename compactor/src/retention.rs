@@ -17,7 +17,7 @@ use tracing::{debug, info, warn};
 
 use crate::metrics::CompactorMetrics;
 use crate::plan::{COMMAND_BLOCKS_MAX, ConfiguredRetention};
-use crate::settings::{find_selector_rules, list_unapplied};
+use crate::settings::{find_selector_rules, is_shorter, list_unapplied, may_shorten};
 use crate::{CompactorConfig, CompactorError, plan};
 
 /// Lease for tombstoning and purging blocks.
@@ -186,7 +186,9 @@ impl RetentionWorker {
         alarm: &mut AlarmCheck,
     ) -> Result<(), CompactorError> {
         self.metrics.rounds.inc();
-        let rules = if majorities.has_selector_rules {
+        let may_shorten = may_shorten(state);
+        let rules = if majorities.has_selector_rules && (may_shorten || self.config.selector_rules.is_empty())
+        {
             self.config.selector_rules.as_slice()
         } else {
             find_selector_rules(state)
@@ -198,7 +200,9 @@ impl RetentionWorker {
             return Ok(());
         }
         // A new cluster takes the retention of its first compactor.
-        let may_set = majorities.has_retention || state.retention.is_none();
+        let may_set = state.retention.is_none()
+            || majorities.has_retention
+                && (may_shorten || !is_shorter(&self.config.retention, state, now_ms));
         self.retain(state, may_set.then_some(&self.config.retention), now_ms, fence).await?;
         self.drop_sent(state, now_ms, fence).await?;
         let failure = self.collect(&state.catalogue, now_ms, fence).await?;

@@ -1,6 +1,6 @@
 //! Reports a compactor's settings to the control group, and compares them with those in force (`docs/design/control-state.md#settings`).
 
-use cluster::{ControlState, MatcherText, SelectorRule};
+use cluster::{ControlState, MatcherText, MemberRole, SelectorRule};
 use model::TimestampMs;
 use session::SharedSettings;
 
@@ -10,6 +10,27 @@ use crate::plan::{ConfiguredRetention, DownsampleAge};
 /// Returns the retention rules in force.
 pub(crate) fn find_selector_rules(state: &ControlState) -> &[SelectorRule] {
     state.catalogue.selector_retention().map_or(&[], |set| set.rules.as_slice())
+}
+
+/// Returns whether any majority of the live compactors is also one of all that the cluster remembers. Until then those that are away may be
+/// the majority, so nothing is shortened.
+pub(crate) fn may_shorten(state: &ControlState) -> bool {
+    let all =
+        state.members.values().filter(|member| member.role == MemberRole::Compactor && !member.is_command());
+    let live = all.clone().filter(|member| member.live).count();
+    2 * (live / 2 + 1) > all.count()
+}
+
+/// Returns whether a configuration would remove samples that the retention in force keeps, or keep removed ones for less time.
+pub(crate) fn is_shorter(
+    configured: &ConfiguredRetention,
+    state: &ControlState,
+    now_ms: TimestampMs,
+) -> bool {
+    state.retention.is_some_and(|in_force| {
+        let (rules, undo_ms) = configured.over(Some(in_force), now_ms);
+        rules.widest(in_force.rules) != rules || undo_ms < in_force.undo_ms
+    })
 }
 
 /// Returns the keys of a compactor's retention whose values are not in force.

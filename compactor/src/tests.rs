@@ -16,6 +16,7 @@ use tests::control::{CLUSTER, CONTROL_ADDRESS, MemControl};
 use tests::harness::until;
 
 use crate::plan::ConfiguredRetention;
+use crate::settings::{is_shorter, may_shorten};
 use crate::{Compactor, CompactorConfig, CompactorError};
 
 const LEASE: &str = "compactor/retention";
@@ -227,6 +228,31 @@ async fn a_compactor_without_a_setting_undoes_nothing_without_a_majority() {
     let state = bench.control.wait(|state| blocks(state).contains(&(3, false))).await;
     assert_eq!(state.retention, in_force);
     stop(stale).await;
+}
+
+#[tokio::test]
+async fn a_compactor_that_is_left_alone_lengthens_the_retention_but_does_not_shorten_it() {
+    let bench = RetentionBench::new();
+    let long = bench.start("long", bench.config(Some(4 * HOUR))).await;
+    bench.control.wait(|state| state.retention.is_some()).await;
+    stop(long).await;
+    let raw_ms = |state: &ControlState| state.retention.and_then(|set| set.rules.raw_ms);
+    let longer = bench.start("other", bench.config(Some(5 * HOUR))).await;
+    bench.control.wait(|state| raw_ms(state) == Some(5 * 3_600_000)).await;
+    stop(longer).await;
+
+    let short = bench.start("other", bench.config(Some(HOUR))).await;
+    bench.publish(1, 3 * HOUR);
+    bench.publish(2, Duration::ZERO);
+    bench.publish(3, 6 * HOUR);
+    let state = bench.control.wait(|state| blocks(state).contains(&(3, false))).await;
+    let config = bench.config(Some(HOUR));
+    assert!(is_shorter(&config.retention, &state, TimestampMs::now()) && !may_shorten(&state));
+    let away = state.members.values().find(|member| member.name == "long").expect("it is remembered");
+    assert_eq!(blocks(&state), [(1, true), (2, true), (3, false)]);
+    bench.control.apply(ControlCommand::Forget { node: away.node, epoch: away.epoch });
+    bench.control.wait(|state| blocks(state).contains(&(1, false))).await;
+    stop(short).await;
 }
 
 #[tokio::test]
