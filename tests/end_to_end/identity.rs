@@ -35,10 +35,9 @@ const STEPS: i64 = 60;
 const ROUND_STEPS: i64 = 10;
 const PODS: usize = 24;
 const INGESTERS: [&str; 3] = ["ingester-0", "ingester-1", "ingester-2"];
-/// The values of `cluster` and `site` that the cluster may have; it is bootstrapped with the first. The label `us` is new, so its border
-/// comes after all samples of the history.
-const EXTERNAL: [(&str, &str); 6] = [("eu", "a"), ("", ""), ("eu", ""), ("", "a"), ("us", ""), ("us", "a")];
-const WITHOUT_NEW_LABEL: usize = 4;
+/// The values of `cluster` that the cluster may have; it is bootstrapped with the first. It always has `site="a"` too.
+const NAMES: [&str; 3] = ["eu", "", "us"];
+const UNUSED_NAMES: [&str; 2] = ["north", "south"];
 
 /// A sample that has not been sent yet.
 struct DelayedSample {
@@ -69,10 +68,10 @@ impl IdentityRun {
         // A scrape would store samples of now, and so close the windows that are yet to be written.
         let jobs = crate::harness::NO_SCRAPES.to_owned();
         // Ingesters take from the start how often they store pushed groups.
-        let external = labels_of(&[("cluster", EXTERNAL[0].0), ("site", EXTERNAL[0].1)]);
+        let external = labels_of(&[("cluster", NAMES[0]), ("site", "a")]);
         let global = serde_json::json!({"scrape_interval": "1s", "external_labels": external});
-        let mut model = NaiveModel::default();
-        model.set_external(external);
+        let model =
+            NaiveModel { own: external.clone().into_iter().collect(), external, ..NaiveModel::default() };
         fs::write(dir.join("prometheus.yml"), format!("global: {global}\n{jobs}")).expect("a file");
         let flags = ["--config.file=prometheus.yml", "--web.enable-admin-api"].map(str::to_owned);
         let mut cluster = LocalCluster::start(&dir, &flags).await;
@@ -93,13 +92,14 @@ impl IdentityRun {
         }
     }
 
-    /// Returns the labels of a pod in a random form. Clean pods only name the cluster as it was called at first.
+    /// Returns the labels of a pod in a random form. Clean pods have only labels that are always left out.
     fn labels(&mut self, pod: usize) -> ResultLabels {
         let kind = ["clean", "mixed"][pod % 2];
         let value = self.random.pick(&["", "", "eu", "us", "other"]);
-        let cluster = if value == EXTERNAL[0].0 || kind == "mixed" { value } else { "" };
+        let cluster = if kind == "mixed" { value } else { "" };
+        let site = self.random.pick(&["", "a"]);
         let pod = pod.to_string();
-        labels_of(&[("cluster", cluster), ("instance", &pod), ("job", "app"), ("kind", kind)])
+        labels_of(&[("cluster", cluster), ("instance", &pod), ("job", "app"), ("kind", kind), ("site", site)])
     }
 
     /// Makes the samples of one time; some are sent twice.
@@ -108,12 +108,12 @@ impl IdentityRun {
             for _ in 0..1 + usize::from(self.random.percent(20)) {
                 let value = ((time_ms - self.start_ms) / STEP_MS * 100 + pod as i64) as f64;
                 let sample = SentSample { labels: self.labels(pod), time_ms, value };
-                let delay_ms = if self.random.percent(30) { self.random.between(0, DELAY_MS_MAX) } else { 0 };
                 // Imported blocks beside a head keep it from evaluating, so only the first window has them.
-                // An import leaves a new label out at once.
-                let may_import = model::label(&sample.labels, "cluster") != "us";
-                let ways = if may_import && time_ms < self.start_ms + WINDOW_MS { 4 } else { 3 };
+                // An import leaves a new label out at once, and skips what another form has, so all are done before the first rename.
+                let ways = if self.changes == 0 { 4 } else { 3 };
                 let entrance = Entrance::ALL[self.random.below(ways)];
+                let is_delayed = entrance != Entrance::Import && self.random.percent(30);
+                let delay_ms = if is_delayed { self.random.between(0, DELAY_MS_MAX) } else { 0 };
                 self.delayed.push(DelayedSample { due_ms: time_ms + delay_ms, entrance, sample });
             }
         }
@@ -128,38 +128,39 @@ impl IdentityRun {
                 if *entrance != Entrance::Import {
                     self.late_samples += samples.iter().filter(|one| one.time_ms < self.published_ms).count();
                 }
-                self.model.samples.extend(samples);
+                samples.into_iter().for_each(|sample| self.model.store(sample));
             }
         }
     }
 
     /// Deletes a quarter of an hour of a random selector.
     async fn delete(&mut self, clock_ms: i64) {
-        let (text, matches) = SELECTORS[self.random.below(SELECTORS.len())];
-        // A series whose samples are all deleted may still be listed, so the first round stays whole.
-        let steps = self.random.between(ROUND_STEPS, (clock_ms - self.start_ms) / STEP_MS - 2);
-        let times = self.start_ms + steps * STEP_MS..=self.start_ms + (steps + 2) * STEP_MS;
+        // A series whose samples are all deleted may still be listed, so every stored series keeps some.
+        let (text, times, kept) = loop {
+            let (text, matches) = SELECTORS[self.random.below(SELECTORS.len())];
+            let steps = self.random.between(ROUND_STEPS, (clock_ms - self.start_ms) / STEP_MS - 2);
+            let times = self.start_ms + steps * STEP_MS..=self.start_ms + (steps + 2) * STEP_MS;
+            let (deleted, kept): (Vec<_>, Vec<_>) = (self.model.samples.iter().cloned())
+                .partition(|one| times.contains(&one.time_ms) && matches(&self.model.displayed(&one.labels)));
+            if deleted.iter().all(|one| kept.iter().any(|other| other.labels == one.labels)) {
+                break (text, times, kept);
+            }
+        };
         let [start, end] = [times.start(), times.end()].map(|ms| (ms / 1000).to_string());
         let selector = format!("m{{{text}}}");
         let parameters = [("match[]", selector.as_str()), ("start", &start), ("end", &end)];
         let deleted = self.queriers.pushing.post("/api/v1/admin/tsdb/delete_series", &parameters).await;
         assert_eq!(deleted.expect("it answers").0, 204);
-        let mut samples = std::mem::take(&mut self.model.samples);
-        samples.retain(|one| !(times.contains(&one.time_ms) && matches(&self.model.displayed(&one.labels))));
-        self.model.samples = samples;
+        self.model.samples = kept;
         // Whether a delete hides what is later written into its time is not the subject here.
         self.delayed.retain(|one| !times.contains(&one.sample.time_ms));
     }
 
     /// Gives the cluster other external labels by a reload, and waits until writers and readers know them.
-    async fn rename(&mut self, choices: &[(&str, &str)]) {
-        let all: Vec<ResultLabels> = choices
-            .iter()
-            .map(|(cluster, site)| labels_of(&[("cluster", cluster), ("site", site)]))
-            .collect();
-        let others: Vec<&ResultLabels> =
-            all.iter().filter(|labels| **labels != self.model.external).collect();
-        let external = self.random.pick(&others).clone();
+    async fn rename(&mut self, names: &[&str]) {
+        let present = model::label(&self.model.external, "cluster");
+        let others: Vec<&str> = names.iter().copied().filter(|name| *name != present).collect();
+        let external = labels_of(&[("cluster", self.random.pick(&others)), ("site", "a")]);
         let global = serde_json::json!({"scrape_interval": "1s", "evaluation_interval": "1s", "external_labels": external});
         fs::write(self.dir.join("prometheus.yml"), format!("global: {global}\n{}", self.jobs))
             .expect("a file");
@@ -173,12 +174,6 @@ impl IdentityRun {
                 if seen == self.changes { Ok(()) } else { Err(log) }
             })
             .await;
-        }
-        // The new label is forgotten again, unless this machine is so slow that it has lasted until its border.
-        let config = self.queriers.pushing.data("/api/v1/status/config", &[]).await.expect("it answers");
-        let is_former = config["formerExternalLabels"].to_string().contains(r#""us""#);
-        if !is_former && model::label(&self.model.external, "cluster") != "us" {
-            self.model.own.remove(&("cluster".to_owned(), "us".to_owned()));
         }
     }
 
@@ -208,8 +203,8 @@ impl IdentityRun {
                     self.delete(clock_ms).await;
                 }
                 self.queriers.check(&self.model, self.start_ms).await;
-                // Rules leave a new label out at once, so the cluster has none when they begin.
-                self.rename(if step < STEPS { &EXTERNAL } else { &EXTERNAL[..WITHOUT_NEW_LABEL] }).await;
+                // Rules leave a new label out at once, so from when they begin the cluster has names that no series has.
+                self.rename(if step < STEPS { &NAMES } else { &UNUSED_NAMES }).await;
                 self.queriers.check(&self.model, self.start_ms).await;
             }
         }
@@ -229,7 +224,7 @@ impl IdentityRun {
             let labels_json = serde_json::json!(labels);
             writeln!(rules, "  - {{record: m, expr: vector({value}), labels: {labels_json}}}")
                 .expect("a string");
-            self.model.samples.push(SentSample { labels, time_ms: 0, value });
+            self.model.store(SentSample { labels, time_ms: 0, value });
         }
         (text, rules)
     }
@@ -248,7 +243,7 @@ impl IdentityRun {
             target.address
         );
         for _ in 0..2 {
-            self.rename(&EXTERNAL[..WITHOUT_NEW_LABEL]).await;
+            self.rename(&UNUSED_NAMES).await;
             self.check_live(now_ms() + 1000).await;
         }
     }

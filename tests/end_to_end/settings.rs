@@ -79,19 +79,11 @@ async fn new_external_labels_reach_history_alerts_and_remote_write() {
         })
         .await;
     }
-    // The sender still has the old name.
+    // The old name now means another sender, and the earlier sample stays the cluster's own.
     push(now_ms() - 1000).await.expect("acknowledged");
-    until_found(&api, "count(sent) == 1 and on () count_over_time(sent{cluster=\"west\"}[5m]) == 2").await;
-    assert_eq!(displayed(&api).await["formerExternalLabels"], json!([{"name": "cluster", "value": "eu"}]));
-
-    configure("west", json!({"cluster": {"forget_former_labels": true}}));
-    norn.signal("HUP");
-    until("the former labels to be forgotten", async || {
-        displayed(&api).await.get("formerExternalLabels").map_or(Ok(()), |former| Err(former.to_string()))
-    })
-    .await;
-    push(now_ms()).await.expect("acknowledged");
-    until_found(&api, "count_over_time(sent{cluster=\"eu\"}[5m]) == 1").await;
+    for cluster in ["eu", "west"] {
+        until_found(&api, &format!("count_over_time(sent{{cluster=\"{cluster}\"}}[5m]) == 1")).await;
+    }
 }
 
 #[tokio::test]

@@ -27,6 +27,8 @@ pub(crate) struct SentSample {
     pub(crate) value: f64,
     /// When it was first acknowledged. Without that it may or may not be stored.
     pub(crate) acknowledged_ms: Option<i64>,
+    /// Whether it was answered as that of a standby.
+    pub(crate) is_from_standby: bool,
 }
 
 pub(crate) struct WriteLedger {
@@ -94,16 +96,14 @@ impl Balancer {
         if status.is_server_error() {
             self.failures.fetch_add(1, Ordering::Relaxed);
         }
-        // 202 means that samples are from the standby replica, and must not be stored. At a failover that holds only for some.
-        if status != StatusCode::ACCEPTED || text.starts_with("partly stored") {
-            self.record(body, status);
-        }
+        self.record(body, status);
         (status, text)
     }
 
     fn record(&self, body: &[u8], status: StatusCode) {
         let bytes = snap::raw::Decoder::new().decompress_vec(body).expect("snappy");
         let request = WriteRequest::decode(bytes.as_slice()).expect("remote write 1.0");
+        // 202 means that samples are from the standby replica, and are stored only where a series lacks others.
         let acknowledged_ms = (status.is_success() && status != StatusCode::ACCEPTED).then(now_ms);
         let mut sent = self.sent.lock();
         for series in request.timeseries {
@@ -113,9 +113,11 @@ impl Balancer {
             labels.insert("cluster".to_owned(), self.site.to_string());
             let samples = sent.entry(labels).or_default();
             for sample in series.samples {
-                let unacknowledged = SentSample { value: sample.value, acknowledged_ms: None };
+                let unacknowledged =
+                    SentSample { value: sample.value, acknowledged_ms: None, is_from_standby: false };
                 let entry = samples.entry(sample.timestamp).or_insert(unacknowledged);
                 entry.acknowledged_ms = entry.acknowledged_ms.or(acknowledged_ms);
+                entry.is_from_standby |= status == StatusCode::ACCEPTED;
             }
         }
     }

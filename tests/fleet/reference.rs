@@ -19,6 +19,8 @@ const QUERIES: [&str; 6] = [
     "sum(increase(fleet_history{SCOPE}[1h]))",
     "quantile(0.6, fleet_history{SCOPE})",
 ];
+/// How far from a sample of the elected replica that of a standby may be which is stored in its place.
+const STAND_IN_MS_MAX: i64 = 10_000;
 const STEPS_PER_QUERY: i64 = 60;
 /// Sums may be added in another order.
 const RELATIVE_ERROR_MAX: f64 = 1e-9;
@@ -91,7 +93,15 @@ async fn stored_samples(fleet: &Fleet, site: Site, names: &str) -> Matrix {
 
 fn lost_samples(sent: &SentSamples, stored: &Matrix) -> Option<String> {
     let mut lost = sent.iter().flat_map(|(labels, samples)| {
-        let is_lost = move |time_ms, value| stored_value(stored, labels, time_ms) != Some(value);
+        // The other replica's samples stand in where it has taken the series over.
+        let is_replaced = move |time_ms: i64| {
+            let near = samples.range(time_ms - STAND_IN_MS_MAX..=time_ms + STAND_IN_MS_MAX);
+            near.filter(|(_, sample)| sample.is_from_standby)
+                .any(|(at, _)| stored_value(stored, labels, *at).is_some())
+        };
+        let is_lost = move |time_ms, value| {
+            stored_value(stored, labels, time_ms) != Some(value) && !is_replaced(time_ms)
+        };
         let lost = samples
             .iter()
             .filter(move |(at, sample)| sample.acknowledged_ms.is_some() && is_lost(**at, sample.value));
@@ -109,7 +119,7 @@ fn unsent_samples(sent: &SentSamples, stored: &Matrix) -> Option<String> {
     stored.iter().find_map(|(labels, samples)| {
         let sent_value = |time_ms| Some(sent.get(labels)?.get(time_ms)?.value);
         let (time_ms, value) = samples.iter().find(|(time_ms, value)| sent_value(time_ms) != Some(*value))?;
-        Some(format!("{labels:?} has {value} at {}, which no elected replica sent", clock(*time_ms)))
+        Some(format!("{labels:?} has {value} at {}, which no replica sent", clock(*time_ms)))
     })
 }
 

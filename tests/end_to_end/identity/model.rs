@@ -7,7 +7,7 @@ use crate::harness::{ResultLabels, ResultSample};
 /// Samples by series.
 pub(super) type Matrix = BTreeMap<ResultLabels, Vec<ResultSample>>;
 
-/// A sample of the metric `m`, with its labels as they are sent.
+/// A sample of the metric `m`.
 #[derive(Clone, Debug)]
 pub(super) struct SentSample {
     pub(super) labels: ResultLabels,
@@ -23,7 +23,7 @@ pub(super) type Selector = (&'static str, fn(&ResultLabels) -> bool);
 pub(super) struct NaiveModel {
     pub(super) samples: Vec<SentSample>,
     pub(super) external: ResultLabels,
-    /// All external labels so far.
+    /// The labels that the cluster has had since its bootstrap. The border of any other lies after all samples.
     pub(super) own: BTreeSet<(String, String)>,
 }
 
@@ -40,14 +40,20 @@ pub(super) fn labels_of(pairs: &[(&str, &str)]) -> ResultLabels {
 
 impl NaiveModel {
     pub(super) fn set_external(&mut self, external: ResultLabels) {
-        self.own.extend(external.clone());
+        self.own.retain(|(name, value)| label(&external, name) == value);
         self.external = external;
     }
 
-    /// Returns the labels under which queries show a series.
-    pub(super) fn displayed(&self, sent: &ResultLabels) -> ResultLabels {
+    /// Adds a sample that was just sent, without the labels that writers leave out.
+    pub(super) fn store(&mut self, mut sample: SentSample) {
+        sample.labels.retain(|name, value| !self.own.contains(&(name.clone(), value.clone())));
+        self.samples.push(sample);
+    }
+
+    /// Returns the labels under which queries show a stored series.
+    pub(super) fn displayed(&self, stored: &ResultLabels) -> ResultLabels {
         let mut displayed = self.external.clone();
-        displayed.extend(sent.clone().into_iter().filter(|pair| !self.own.contains(pair)));
+        displayed.extend(stored.clone());
         displayed.insert("__name__".to_owned(), "m".to_owned());
         displayed
     }

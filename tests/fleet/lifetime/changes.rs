@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::Life;
 use super::cluster::{INGESTERS, LATE_AFTER_MS, PROCESSES, seconds, until};
-use super::model::{ModelSeries, RESOLUTION_MS, labels};
+use super::model::{ModelSeries, RESOLUTION_MS, SampleModel, labels};
 use crate::harness::{ResultLabels, now_ms};
 
 /// How long the retention rule keeps group 2.
@@ -43,7 +43,7 @@ impl Life {
         model.undoable.push((model.deletes, ids));
         let is_matched = |series: &ModelSeries| {
             metrics.split('|').any(|metric| metric == series.name())
-                && model.displayed_labels(*series, &self.cluster.labels)[name] == value
+                && SampleModel::displayed_labels(*series, &self.cluster.labels)[name] == value
         };
         let matched: BTreeSet<ModelSeries> = ModelSeries::all().filter(is_matched).collect();
         for ((series, time_ms), writes) in &mut model.writes {
@@ -137,15 +137,14 @@ impl Life {
         self.changed_ms = now_ms();
     }
 
-    /// Renames the cluster and the senders of deltas, and perhaps gives it a label that some series have.
+    /// Renames the cluster, and perhaps gives it a label that some series have. That one stays, or they would differ from their past.
     pub(super) async fn rename(&mut self) {
         let name = self.random.pick(&["eu", "west", "north"]);
         let mut external = labels(&[("cluster", name)]);
-        if name == "eu" || self.random.percent(50) {
+        if name == "eu" || self.cluster.labels.contains_key("region") || self.random.percent(50) {
             external.extend(labels(&[("region", "r1")]));
         }
         self.set_labels(external).await;
-        self.senders.cluster_name = name.to_owned();
         self.retry_deltas().await;
         self.write_past_label_border().await;
     }
@@ -153,45 +152,35 @@ impl Life {
     /// Gives the cluster the name of another one, whose samples arrive meanwhile, and takes that back.
     pub(super) async fn correct_wrong_label(&mut self) {
         let right = self.cluster.labels.clone();
-        let names = self.model.cluster_names.clone();
-        let began_ms = now_ms();
-        self.set_labels(labels(&[("cluster", "other")])).await;
-        self.model.cluster_names = names;
+        let mut wrong = right.clone();
+        wrong.extend(labels(&[("cluster", "other")]));
+        self.set_labels(wrong).await;
         self.write_late().await;
-        let former = self.set_labels(right).await;
-        if former.contains("other") {
-            if now_ms() - began_ms < LATE_AFTER_MS {
-                self.differ(&format!(
-                    "a label that was taken back before its border is remembered: {former}"
-                ));
-            }
-            self.model.cluster_names.extend(labels(&[("cluster", "other")]));
-        }
+        self.set_labels(right).await;
     }
 
-    /// Reloads all processes with these external labels, and waits for them; returns the former labels as JSON.
-    pub(super) async fn set_labels(&mut self, external: ResultLabels) -> String {
+    /// Reloads all processes with these external labels, and waits for them.
+    pub(super) async fn set_labels(&mut self, external: ResultLabels) {
         self.cluster.note(&format!("external labels {external:?}"));
         self.cluster.labels = external;
         self.cluster.reload();
-        self.wait_for_labels().await
+        self.wait_for_labels().await;
     }
 
-    pub(super) async fn wait_for_labels(&mut self) -> String {
-        let former = until("the labels of the file", async || {
+    pub(super) async fn wait_for_labels(&mut self) {
+        until("the labels of the file", async || {
             let config = self.cluster.api("status/config", None, &[]).await;
             let lines = config["yaml"].as_str().unwrap_or_default().lines();
             let section = lines.skip_while(|line| !line.contains("external_labels:")).skip(1);
             let pairs = section.map_while(|line| line.strip_prefix("    ")?.split_once(": "));
             let pairs: Vec<_> = pairs.map(|(name, value)| (name, value.trim_matches('"'))).collect();
             let is_in_force = labels(&pairs) == self.cluster.labels;
-            if is_in_force { Ok(config["formerExternalLabels"].to_string()) } else { Err(config.to_string()) }
+            if is_in_force { Ok(()) } else { Err(config.to_string()) }
         })
         .await;
-        self.model.cluster_names.extend(self.cluster.labels.clone());
+        self.model.rename(&self.cluster.labels);
         self.changed_ms = now_ms();
         self.senders.label_border_ms = self.changed_ms + LATE_AFTER_MS;
-        former
     }
 
     /// Keeps writing until the newest labels have come to name the cluster for good.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::Life;
 use super::changes::RULE_KEEPS_MS;
 use super::cluster::{seconds, until};
-use super::model::{ModelSeries, RESOLUTION_MS, SampleKey, SampleWrite};
+use super::model::{ModelSeries, RESOLUTION_MS, SampleKey, SampleModel, SampleWrite};
 use super::steps::LifeStep;
 use crate::harness::{ResultSample, now_ms};
 
@@ -144,7 +144,7 @@ impl Life {
             let counts = items(&one["histograms"]).map(|point| (time_ms(point), number(&point[1]["count"])));
             let is_repeated = found.insert(series, floats.chain(counts).collect()).is_some();
             if is_repeated
-                || one["metric"] != json!(self.model.displayed_labels(series, &self.cluster.labels))
+                || one["metric"] != json!(SampleModel::displayed_labels(series, &self.cluster.labels))
             {
                 self.differ(&format!("wrong labels: {}", one["metric"]));
             }
@@ -291,7 +291,7 @@ impl Life {
     /// Returns the items, as JSON, that a path lists for these series.
     fn list(&self, path: &str, all: impl Iterator<Item = ModelSeries>) -> BTreeSet<String> {
         let mut listed = Vec::new();
-        for labels in all.map(|series| self.model.displayed_labels(series, &self.cluster.labels)) {
+        for labels in all.map(|series| SampleModel::displayed_labels(series, &self.cluster.labels)) {
             match (path, path.split('/').nth(1)) {
                 (_, Some(name)) => listed.extend(labels.get(name).map(|value| json!(value))),
                 ("labels", None) => listed.extend(labels.keys().map(|name| json!(name))),

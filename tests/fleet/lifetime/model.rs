@@ -50,7 +50,7 @@ impl ModelSeries {
 
     /// Returns whether its sender adds a label that names the cluster.
     pub(super) fn names_cluster(self) -> bool {
-        self.0.is_multiple_of(4)
+        self.0.is_multiple_of(4) && self < Self::OF_HA_PAIR
     }
 
     /// Returns its own labels. Some are of another cluster, and some have a label that may become an external one.
@@ -93,7 +93,7 @@ pub(super) struct SampleModel {
     /// The number and the cluster's ids of each delete that can be cancelled.
     pub(super) undoable: Vec<(usize, Vec<String>)>,
     pub(super) deletes: usize,
-    /// The present and former external labels.
+    /// The external labels by which senders may name the cluster: those that it has had since its bootstrap, and those that it keeps for good.
     pub(super) cluster_names: BTreeSet<LabelPair>,
     /// The sum of the deltas of each series; absent where the next read says it.
     pub(super) totals: BTreeMap<ModelSeries, f64>,
@@ -154,6 +154,16 @@ impl SampleModel {
         self.totals.clear();
     }
 
+    /// Notes new external labels. A name that the cluster has lost would mean another sender, so nothing is sent with it again.
+    pub(super) fn rename(&mut self, external: &ResultLabels) {
+        let lost: Vec<LabelPair> =
+            self.cluster_names.extract_if(.., |(name, value)| external.get(name) != Some(value)).collect();
+        for write in self.writes.values_mut().flatten() {
+            write.sent_as.take_if(|sent| lost.iter().any(|(name, value)| sent.get(name) == Some(value)));
+        }
+        self.cluster_names.extend(external.clone().into_iter().filter(|(name, _)| name == "region"));
+    }
+
     /// Notes that only blocks are left, which end at a time.
     pub(super) fn doubt_unpublished(&mut self, until_ms: i64) {
         let published_ms = self.late_published_ms;
@@ -164,9 +174,9 @@ impl SampleModel {
     }
 
     /// Returns the labels that queries show for a series under these external labels.
-    pub(super) fn displayed_labels(&self, series: ModelSeries, external: &ResultLabels) -> ResultLabels {
+    pub(super) fn displayed_labels(series: ModelSeries, external: &ResultLabels) -> ResultLabels {
         let mut visible = external.clone();
-        visible.extend(series.labels().into_iter().filter(|pair| !self.cluster_names.contains(pair)));
+        visible.extend(series.labels());
         visible
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 
 use super::Life;
 use super::cluster::{INGESTERS, PROCESSES, until};
-use super::model::{ModelSeries, labels};
+use super::model::ModelSeries;
 use crate::harness::now_ms;
 
 impl Life {
@@ -49,7 +49,7 @@ impl Life {
         self.recover(&INGESTERS, &[]).await;
     }
 
-    /// Loses everything but the objects of blocks. Deleted samples may come back, and former labels must be set once more.
+    /// Loses everything but the objects of blocks. Deleted samples may come back.
     pub(super) async fn rebuild_from_blocks(&mut self) {
         self.maybe_wait_for_late_blocks().await;
         self.cluster.kill(&PROCESSES);
@@ -77,17 +77,6 @@ impl Life {
             |series: &ModelSeries| before.deleted.contains(series) || before.may_expire(*series);
         model.revived_in_intervals.extend(ModelSeries::all().filter(was_removed));
         self.recover(&PROCESSES, &["--from-blocks"]).await;
-
-        let present = self.cluster.labels.clone();
-        for (name, value) in before.cluster_names {
-            if value != "eu" && present.get(&name) != Some(&value) {
-                let mut external = present.clone();
-                external.extend(labels(&[(&name, &value)]));
-                self.set_labels(external).await;
-                self.write_past_label_border().await;
-                self.set_labels(present.clone()).await;
-            }
-        }
     }
 
     /// Recovers the cluster from its bucket. In most runs an ingester is killed during that.

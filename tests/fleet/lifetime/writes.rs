@@ -8,7 +8,7 @@ use proto::prometheus::{BucketSpan, Histogram, Label, Sample, TimeSeries, WriteR
 use serde_json::{Value, json};
 
 use super::Life;
-use super::model::{ModelSeries, SampleKey, SampleWrite, labels};
+use super::model::{ModelSeries, SampleKey, SampleWrite};
 use crate::harness::{ResultLabels, now_ms};
 
 const INTERVAL_MS: i64 = 2000;
@@ -29,8 +29,6 @@ pub(super) struct SenderState {
     ha_replicas: &'static str,
     /// A time after the border of the newest external label.
     pub(super) label_border_ms: i64,
-    /// What the senders of deltas call the cluster.
-    pub(super) cluster_name: String,
 }
 
 impl SenderState {
@@ -41,7 +39,6 @@ impl SenderState {
             sent_deltas: Vec::new(),
             ha_replicas: "ab",
             label_border_ms: 0,
-            cluster_name: "eu".to_owned(),
         }
     }
 
@@ -152,12 +149,12 @@ impl Life {
         }
     }
 
-    /// A sender that names the cluster does so by a present or a former label.
+    /// A sender that names the cluster does so by a label that means it in all stored series.
     fn label_as_sender(&mut self, series: ModelSeries, times_ms: Vec<i64>) -> SentSeries {
         let mut labels = series.labels();
         if series.names_cluster() {
             let names = &self.model.cluster_names;
-            labels.extend(names.iter().nth(self.random.below(names.len())).cloned());
+            labels.extend(names.iter().nth(self.random.below(names.len() + 1)).cloned());
         }
         SentSeries { series, labels, times_ms }
     }
@@ -213,16 +210,12 @@ impl Life {
         if end_ms - start_ms < 1000 {
             return;
         }
-        // A renamed sender that pauses right after the border is a documented limit.
-        if self.senders.deltas_until_ms < start_ms.min(self.senders.label_border_ms) {
-            self.model.totals.retain(|series, _| !series.names_cluster());
-        }
         self.senders.deltas_until_ms = end_ms;
         let middle_ms = start_ms.midpoint(end_ms);
         let mut intervals = [[start_ms, middle_ms], [middle_ms, end_ms]];
         intervals.rotate_left(self.random.below(2));
         for interval in intervals {
-            let export = self.export_of(interval);
+            let export = Self::export_of(interval);
             let first = self.random.below(4);
             if self.send_deltas(first, &export).await {
                 self.model.totals.values_mut().for_each(|total| *total += DELTA_AMOUNT);
@@ -233,16 +226,12 @@ impl Life {
         }
     }
 
-    /// A sender of deltas that names the cluster is renamed together with it.
-    fn export_of(&self, interval: [i64; 2]) -> Value {
+    fn export_of(interval: [i64; 2]) -> Value {
         let [start, end] = interval.map(|time_ms| format!("{time_ms}000000"));
         let mut points = Vec::new();
         for series in ModelSeries::deltas() {
             let mut own = series.labels();
             own.remove("__name__");
-            if series.names_cluster() {
-                own.extend(labels(&[("cluster", &self.senders.cluster_name)]));
-            }
             let attributes: Vec<Value> = own
                 .iter()
                 .map(|(name, value)| json!({"key": name, "value": {"stringValue": value}}))

@@ -48,7 +48,7 @@ pub struct EarlierLabels {
     /// Those that it was bootstrapped with.
     #[serde(rename = "founding")]
     pub original: BTreeMap<String, String>,
-    /// Names and values that it no longer has, the oldest first. On a series they still mean this cluster.
+    /// Names and values that it no longer has, the oldest first. On a series they still mean this cluster. None is added from level 11 on.
     pub former: Vec<(String, String)>,
     /// For the present and former labels that were added from level 5 on, in the order of their changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -130,8 +130,16 @@ impl ClusterSettings {
         EarlierLabels { original: self.bootstrap_labels().clone(), former, borders }
     }
 
+    /// Returns whether a former label is remembered, and stored series may rely on that. Writers have always left out those of the bootstrap.
+    fn may_need_former(&self, label: &(String, String)) -> bool {
+        let was_never_stored = self.bootstrap_level >= ClusterLevel::OMITTED_LABELS
+            && self.bootstrap_labels().get(&label.0) == Some(&label.1)
+            && self.label_borders().iter().all(|border| border.label != *label);
+        self.former_labels().contains(label) && !was_never_stored
+    }
+
     /// Returns the settings after a change at a time.
-    fn changed_to(&self, wanted: &WantedSettings, at_ms: Option<TimestampMs>) -> Self {
+    fn changed_to(&self, wanted: &WantedSettings, at_ms: Option<TimestampMs>, level: ClusterLevel) -> Self {
         let mut next = self.clone();
         if wanted.external_labels != self.external_labels {
             next.earlier_labels = Some(self.earlier_labels_after(&wanted.external_labels, at_ms));
@@ -140,6 +148,9 @@ impl ClusterSettings {
         if let Some(EarlierLabels { former, borders, .. }) = &mut next.earlier_labels {
             if wanted.forgets_former_labels {
                 former.clear();
+            } else if level >= ClusterLevel::FORGOTTEN_LABELS {
+                // A remembered label would merge the series of another sender with that name into the cluster's own.
+                former.retain(|label| self.may_need_former(label));
             }
             borders.retain(|LabelBorder { label, .. }| {
                 wanted.external_labels.get(&label.0) == Some(&label.1) || former.contains(label)
@@ -182,14 +193,16 @@ impl ControlState {
             self.wanted_settings.remove(&node);
         }
         if let (Some(agreed), Some(settings)) = (self.agreed_settings(), &self.settings) {
-            self.settings = Some(Arc::new(settings.changed_to(&agreed, at_ms)));
+            self.settings = Some(Arc::new(settings.changed_to(&agreed, at_ms, self.level)));
             self.wanted_settings.clear();
         }
         Ok(ControlResponse::Done)
     }
 
     fn is_change(&self, wanted: &WantedSettings) -> bool {
-        self.settings.as_deref().is_some_and(|settings| settings.changed_to(wanted, None) != *settings)
+        self.settings
+            .as_deref()
+            .is_some_and(|settings| settings.changed_to(wanted, None, self.level) != *settings)
     }
 
     /// Returns the settings after the change that is due, if there is one.

@@ -4,7 +4,7 @@
 //! series never become one by an external label. So a matcher on such a label has two meanings, one for series that have
 //! the label and one for the rest; [`ExternalLabels::localize`] rewrites it into one matcher over what is stored.
 //!
-//! A label that only names this cluster, as it is called now or was called before, is no part of a series' identity. The
+//! A label that only names this cluster, as it is called now or was called before 0.10.0, is no part of a series' identity. The
 //! *canonical* form of a series lacks it ([`ExternalLabels::canonical`]), and that form is hashed and stored. Series that were
 //! stored with such a label read as if they had none (`docs/design/shards.md#series-identity`).
 

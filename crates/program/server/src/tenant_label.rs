@@ -97,7 +97,7 @@ pub(crate) fn check_config(tenants: &FollowedTenants, config: &Config) -> anyhow
 fn conflict(label: &str, settings: &ClusterSettings) -> Option<String> {
     let remedy = if settings.external_labels.get(label).is_some_and(|value| !value.is_empty()) {
         "is an external label of the cluster, which is not stored: choose another, or take it out of the ingesters' \
-         external_labels and set norn.cluster.forget_former_labels"
+         external_labels"
     } else if settings.former_labels().iter().any(|(name, _)| name == label) {
         "is a former external label of the cluster, which is not stored: choose another, or set \
          norn.cluster.forget_former_labels for the ingesters"

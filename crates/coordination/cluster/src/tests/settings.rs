@@ -103,8 +103,28 @@ fn only_current_ingesters_have_a_say() {
 }
 
 #[test]
-fn former_labels_are_remembered_and_blocks_keep_those_of_the_bootstrap() {
+fn a_former_label_is_forgotten_unless_stored_series_rely_on_an_earlier_release_that_remembered_it() {
     let (mut state, [one]) = cluster_of(["i"]);
+    let settings = std::sync::Arc::make_mut(state.settings.as_mut().expect("bootstrapped"));
+    settings.external_labels = named("first").external_labels;
+    settings.bootstrap_level = ClusterLevel::MINIMUM;
+    for (level, name, expected) in [
+        (ClusterLevel::LAST_RELEASE, "second", &["first"][..]),
+        (ClusterLevel::LAST_RELEASE, "third", &["first", "second"]),
+        (ClusterLevel::NEWEST, "third", &["second"]),
+        (ClusterLevel::NEWEST, "fourth", &["second"]),
+    ] {
+        state.level = level;
+        let settings = report(&mut state, one, &named(name));
+        let former: Vec<&str> = settings.former_labels().iter().map(|(_, value)| value.as_str()).collect();
+        assert_eq!(former, expected, "{name} at level {level}");
+    }
+}
+
+#[test]
+fn the_last_release_remembers_former_labels_and_blocks_keep_those_of_the_bootstrap() {
+    let (mut state, [one]) = cluster_of(["i"]);
+    state.level = ClusterLevel::LAST_RELEASE;
     let mut former = |wanted: WantedSettings| -> Vec<String> {
         let settings = report(&mut state, one, &wanted);
         assert!(settings.bootstrap_labels().is_empty());
@@ -139,6 +159,7 @@ fn a_window_that_is_set_keeps_its_meaning_even_if_it_equals_the_default() {
 #[test]
 fn a_new_label_has_a_border_and_one_that_goes_before_it_leaves_no_trace() {
     let (mut state, [(node, epoch)]) = cluster_of(["i"]);
+    state.level = ClusterLevel::LAST_RELEASE;
     let mut change = |wanted: WantedSettings, at_ms: i64| {
         let command = ControlCommand::WantSettings { node, epoch, wanted, at_ms: Some(TimestampMs(at_ms)) };
         assert_eq!(state.apply(command), ControlResponse::Done);
