@@ -79,9 +79,11 @@ impl Drop for SelectPermit {
 }
 
 #[allow(clippy::result_large_err, reason = "tonic's own error type")]
-fn aggregate_from_wire(code: u32) -> Result<IntervalAggregate, Status> {
+fn aggregate_from_wire(request: &SelectRequest) -> Result<IntervalAggregate, Status> {
+    let code = request.aggregate;
     let unknown = || status(ErrorKind::Invalid, format!("aggregate {code} is unknown"));
-    IntervalAggregate::from_code(code).ok_or_else(unknown)
+    let aggregate = IntervalAggregate::from_code(code).ok_or_else(unknown)?;
+    Ok(if request.skips_markers { aggregate.skipping_markers() } else { aggregate })
 }
 
 impl StoreService {
@@ -152,7 +154,7 @@ impl StoreService {
         let selection = SelectQuery {
             matchers: matchers_from_wire(&request.matchers).await?,
             range: TimeRange::from_ms(request.start_ms, request.end_ms),
-            aggregate: aggregate_from_wire(request.aggregate)?,
+            aggregate: aggregate_from_wire(&request)?,
             resolution: ResolutionRange {
                 preferred_ms: request.resolution_wish_ms,
                 coarsest_ms: request.resolution_most_ms,

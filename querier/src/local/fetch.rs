@@ -138,6 +138,7 @@ impl ClusterView {
             series_limit: self.select_max(request) as u64,
             newest_only: request.wanted == WantedSamples::Newest,
             aggregate: request.aggregate.code(),
+            skips_markers: request.aggregate == model::IntervalAggregate::LastValue,
             resolution_wish_ms: resolution.preferred_ms,
             resolution_most_ms: resolution.coarsest_ms,
             summaries: request.summaries.as_ref().and_then(summaries_to_wire),

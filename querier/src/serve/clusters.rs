@@ -118,6 +118,7 @@ async fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, St
         range: TimeRange::from_ms(wire.start_ms, wire.end_ms),
         wanted: if wire.newest_only { WantedSamples::Newest } else { WantedSamples::All },
         aggregate: IntervalAggregate::from_code(wire.aggregate)
+            .map(|aggregate| if wire.skips_markers { aggregate.skipping_markers() } else { aggregate })
             .ok_or_else(|| missing("a known aggregate"))?,
         resolution: ResolutionRange {
             preferred_ms: wire.resolution_wish_ms,

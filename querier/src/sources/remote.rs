@@ -102,6 +102,7 @@ pub(crate) fn select_to_wire(request: &SelectRequest) -> store::SelectRequest {
         series_limit: request.series_limit.unwrap_or_default() as u64,
         newest_only: request.wanted == WantedSamples::Newest,
         aggregate: request.aggregate.code(),
+        skips_markers: request.aggregate == model::IntervalAggregate::LastValue,
         resolution_wish_ms: request.resolution.preferred_ms,
         resolution_most_ms: request.resolution.coarsest_ms,
         summaries: None,

@@ -20,6 +20,8 @@ pub enum IntervalAggregate {
     Min,
     /// The greatest value.
     Max,
+    /// The last sample that is no staleness marker, so that a series which ends within an interval keeps that interval.
+    LastValue,
 }
 
 impl IntervalAggregate {
@@ -34,14 +36,20 @@ impl IntervalAggregate {
         Self::Max,
     ];
 
-    /// Returns the code used in messages.
+    /// Returns the code used in messages. [`IntervalAggregate::LastValue`] travels as `Last` with a flag, which the last release ignores.
     pub fn code(self) -> u32 {
-        self as u32
+        if self == Self::LastValue { Self::Last as u32 } else { self as u32 }
     }
 
     /// Returns the aggregate of a code.
     pub fn from_code(code: u32) -> Option<Self> {
         Self::ALL.get(usize::try_from(code).ok()?).copied()
+    }
+
+    /// Returns the aggregate of a code that came with the flag `skips_markers`.
+    #[must_use]
+    pub fn skipping_markers(self) -> Self {
+        if self == Self::Last { Self::LastValue } else { self }
     }
 }
 

@@ -9,7 +9,9 @@ use tsdb::{ChunkDecodeError, ChunkEncoding};
 /// Returns the aggregates to request from a store in order to compute `aggregate`; a Querier requests the same.
 pub(super) fn wanted(aggregate: IntervalAggregate) -> Vec<Aggr> {
     match aggregate {
-        IntervalAggregate::Last | IntervalAggregate::Average => vec![Aggr::Count, Aggr::Sum],
+        IntervalAggregate::Last | IntervalAggregate::LastValue | IntervalAggregate::Average => {
+            vec![Aggr::Count, Aggr::Sum]
+        }
         IntervalAggregate::Counter | IntervalAggregate::Resets => vec![Aggr::Counter],
         IntervalAggregate::Count => vec![Aggr::Count],
         IntervalAggregate::Sum => vec![Aggr::Sum],
@@ -92,7 +94,9 @@ fn read_intervals(
             Ok(standing_for(&counts, &counts))
         }
         IntervalAggregate::Average => Ok(standing_for(&column(&chunk.sum)?, &column(&chunk.count)?)),
-        IntervalAggregate::Last => Ok(averages(&column(&chunk.sum)?, &column(&chunk.count)?)),
+        IntervalAggregate::Last | IntervalAggregate::LastValue => {
+            Ok(averages(&column(&chunk.sum)?, &column(&chunk.count)?))
+        }
         IntervalAggregate::Counter | IntervalAggregate::Resets => {
             let part = part(&chunk.counter)?;
             let mut samples = Samples::default();

@@ -280,6 +280,25 @@ fn a_query_gets_what_it_asked_for() {
 }
 
 #[test]
+fn an_interval_that_a_marker_ends_has_its_last_value_and_no_raised_one() {
+    let mut raw = Samples::default();
+    let stale = model::stale_nan();
+    // Two resets raise a point of the first interval. The second has only a marker, and the third ends with one.
+    for (time_ms, value) in
+        [(1, 5.0), (2, 1.0), (3, 4.0), (4, 2.0), (5, 3.0), (12, stale), (21, 7.0), (22, 8.0), (23, stale)]
+    {
+        raw.push(TimestampMs(time_ms), value);
+    }
+    let intervals = from_samples(&raw, FINE_MS);
+    let columns = [(ColumnContent::Last, &intervals.last), (ColumnContent::Counter, &intervals.counter)];
+    let columns = columns.map(|(content, samples)| (content, crate::chunks::seal_chunks(samples)));
+    let chunks = view(IntervalAggregate::LastValue, columns.into()).expect("undamaged");
+    let mut values = Samples::default();
+    chunk::read_merged(&chunks, TimestampMs::MIN, TimestampMs::MAX, &mut values).expect("undamaged");
+    assert_eq!((values.timestamps, values.floats), ([9, 29].map(TimestampMs).into(), vec![3.0, 8.0]));
+}
+
+#[test]
 fn a_sample_on_a_border_stays_apart_unless_finer_intervals_have_counted_it() {
     let mut raw = Samples::default();
     [(55, 1.0), (60, 2.0), (65, 3.0), (70, 4.0)]

@@ -2,8 +2,9 @@
 
 use chunk::{ChunkError, EncodedChunk};
 use model::{IntervalAggregate, Samples, TimestampMs};
+use storage::DownsampledSpan;
 
-use super::IntervalColumns;
+use super::{IntervalColumns, interval_end};
 use crate::chunks::seal_chunks;
 use crate::layout::ColumnContent;
 
@@ -11,7 +12,9 @@ use crate::layout::ColumnContent;
 pub(crate) fn contents_of(aggregate: IntervalAggregate) -> &'static [ColumnContent] {
     match aggregate {
         IntervalAggregate::Last => &[ColumnContent::Last],
-        IntervalAggregate::Counter => &[ColumnContent::Last, ColumnContent::Counter],
+        IntervalAggregate::Counter | IntervalAggregate::LastValue => {
+            &[ColumnContent::Last, ColumnContent::Counter]
+        }
         IntervalAggregate::Resets => &[ColumnContent::Last, ColumnContent::Counter, ColumnContent::Resets],
         IntervalAggregate::Count => &[ColumnContent::Count],
         IntervalAggregate::Sum => &[ColumnContent::Sum],
@@ -30,8 +33,8 @@ pub(crate) fn view(
     aggregate: IntervalAggregate,
     columns: Vec<(ColumnContent, Vec<EncodedChunk>)>,
 ) -> Result<Vec<EncodedChunk>, ChunkError> {
-    if !matches!(aggregate, IntervalAggregate::Resets | IntervalAggregate::Count | IntervalAggregate::Average)
-    {
+    use IntervalAggregate as A;
+    if !matches!(aggregate, A::Resets | A::Count | A::Average | A::LastValue) {
         let mut chunks: Vec<EncodedChunk> = columns.into_iter().flat_map(|(_, chunks)| chunks).collect();
         chunks.sort_by_key(|chunk| chunk.start_ms);
         return Ok(chunks);
@@ -41,11 +44,33 @@ pub(crate) fn view(
         chunk::read_merged(&chunks, TimestampMs::MIN, TimestampMs::MAX, intervals.column_mut(content))?;
     }
     let samples = match aggregate {
-        IntervalAggregate::Resets => thinned(&intervals),
-        IntervalAggregate::Count => with_hidden(intervals.count.clone(), &intervals.count, 1),
+        A::Resets => thinned(&intervals),
+        A::LastValue => last_values(&intervals),
+        A::Count => with_hidden(intervals.count.clone(), &intervals.count, 1),
         _ => with_hidden(intervals.sum, &intervals.count, 1),
     };
     Ok(seal_chunks(&samples))
+}
+
+/// Returns the last value of each interval. Where a staleness marker ends one, that is its last point in the column `counter`.
+fn last_values(IntervalColumns { last, counter, .. }: &IntervalColumns) -> Samples {
+    let mut values = Samples::default();
+    let mut previous_ms = TimestampMs::MIN;
+    for (at, end_ms) in last.timestamps.iter().copied().enumerate() {
+        let value = last.value(at);
+        if value.is_stale() {
+            let point = counter.timestamps.partition_point(|time_ms| *time_ms <= end_ms).checked_sub(1);
+            if let Some(point) = point.filter(|point| counter.timestamps[*point] > previous_ms) {
+                // The time that the sample would have without the marker.
+                let time_ms = interval_end(counter.timestamps[point], DownsampledSpan::FINE_MS).min(end_ms);
+                values.push_value(time_ms, TimestampMs::ZERO, counter.value(point));
+            }
+        } else {
+            values.push_value(end_ms, TimestampMs::ZERO, value);
+        }
+        previous_ms = end_ms;
+    }
+    values
 }
 
 /// Returns the samples that a counter is thinned to, with the resets that they do not show.

@@ -29,6 +29,8 @@ pub(super) struct IntervalRequest {
 impl IntervalRequest {
     /// The request of an instant selector.
     pub(super) const LAST: Self = Self { aggregate: IntervalAggregate::Last, exact: true };
+    /// The request of a range for which no aggregate is exact.
+    const VALUES: Self = Self { aggregate: IntervalAggregate::LastValue, exact: false };
 }
 
 /// Records the requests of range selectors.
@@ -36,7 +38,7 @@ pub(super) fn mark(expr: &Expr, nodes: &mut [NodePlan]) {
     for (_, node) in expr.nodes() {
         match &node.kind {
             // A range that is the whole query, or else a function that comes later here.
-            NodeKind::Range(selector, _) => nodes[selector.index()].intervals.exact = false,
+            NodeKind::Range(selector, _) => nodes[selector.index()].intervals = IntervalRequest::VALUES,
             NodeKind::Call(function, args) => {
                 for arg in args.iter().map(|arg| expr.unwrap_parens(*arg)) {
                     match expr.node(arg).kind {
@@ -71,7 +73,7 @@ fn ask(kind: FunctionKind) -> IntervalRequest {
         // The interval that has the extreme is known, but not the time within it.
         K::TsOfMinOverTime => (IntervalAggregate::Min, false),
         K::TsOfMaxOverTime => (IntervalAggregate::Max, false),
-        _ => (IntervalAggregate::Last, false),
+        _ => return IntervalRequest::VALUES,
     };
     IntervalRequest { aggregate, exact }
 }
@@ -152,9 +154,9 @@ mod tests {
         check("max_over_time(up[5h]) / min_over_time(up[5h])", 600, &[(A::Max, 60), (A::Min, 60)]);
         check("avg_over_time(up[2h]) + sum_over_time(up[1h])", 600, &[(A::Average, 5), (A::Sum, 5)]);
         check("count_over_time(up[1h]) + resets(up[1h])", 600, &[(A::Count, 5), (A::Resets, 5)]);
-        check("quantile_over_time(0.5, up[1d]) + irate(up[1d])", 600, &[(A::Last, 0), (A::Counter, 0)]);
-        check("deriv(up[1d]) + timestamp(up)", 600, &[(A::Last, 0), (A::Last, 0)]);
-        check("up[1d]", 0, &[(A::Last, 0)]);
+        check("quantile_over_time(0.5, up[1d]) + irate(up[1d])", 600, &[(A::LastValue, 0), (A::Counter, 0)]);
+        check("deriv(up[1d]) + timestamp(up)", 600, &[(A::LastValue, 0), (A::Last, 0)]);
+        check("up[1d]", 0, &[(A::LastValue, 0)]);
         check("max_over_time(rate(up[1h])[1d:30m])", 600, &[(A::Counter, 5)]);
         check("max_over_time(rate(up[1h])[1d:30m])", 0, &[(A::Counter, 0)]);
     }
