@@ -172,20 +172,22 @@ async fn a_match_that_only_external_labels_prevent_is_explained() {
     // Range queries, since the result cache must keep both ways of matching apart.
     let range = [("query", ERRORS), ("start", &start), ("end", &end), ("step", "5")];
     for (name, ratio) in [("eu", "0.1"), ("us", "0.5"), ("far", "0.5")] {
-        for chosen in [name, ""] {
-            let plain =
-                answer(&api, "/api/v1/query_range", &[&range[..], &[("clusters", chosen)]].concat()).await;
-            assert_eq!(plain["data"]["result"], Value::Array(Vec::new()));
-            assert!(plain["infos"].to_string().contains("external labels (cluster)"), "{chosen}: {plain}");
+        let all = answer(&api, "/api/v1/query_range", &range).await;
+        assert_eq!(all["data"]["result"], Value::Array(Vec::new()));
+        assert!(all["infos"].to_string().contains("external labels (cluster)"), "{all}");
+        for parameter in ["clusters", "as_cluster"] {
+            let seen =
+                answer(&api, "/api/v1/query_range", &[&range[..], &[(parameter, name)]].concat()).await;
+            let series = seen["data"]["result"].as_array().expect("series");
+            assert_eq!(
+                (series.len(), &series[0]["values"][0][1], &seen["infos"]),
+                (1, &ratio.into(), &Value::Null),
+                "{seen}"
+            );
         }
-        let seen = answer(&api, "/api/v1/query_range", &[&range[..], &[("as_cluster", name)]].concat()).await;
-        let series = seen["data"]["result"].as_array().expect("series");
-        assert_eq!(
-            (series.len(), &series[0]["values"][0][1], &seen["infos"]),
-            (1, &ratio.into(), &Value::Null),
-            "{seen}"
-        );
     }
+    let joins = answer(&api, "/api/v1/query_joins", &[("query", ERRORS), ("clusters", "us")]).await;
+    assert_eq!(joins["data"][0]["suggestion"], Value::Null, "{joins}");
     let joins = answer(&api, "/api/v1/query_joins", &[("query", ERRORS)]).await;
     assert_eq!(joins["data"][0]["suggestion"], ERRORS.replace("(route)", "(route, cluster)"), "{joins}");
     let other =
@@ -218,9 +220,14 @@ groups:
         ("joined", 20.0),
         ("foreign", 1.0),
         ("grouped", 21.0),
+        ("sum(cores) / cores:sum", 1.0),
+        ("sum(cores:sum or sum(cores))", 10.0),
+        ("absent(sum(cores) unless cores:sum)", 1.0),
     ] {
         recorded(&eu.api(), query, expected).await;
     }
+    let without_label = answer(&eu.api(), "/api/v1/query", &[("query", "sum(cores) or vector(0)")]).await;
+    assert_eq!(without_label["data"]["result"][0]["metric"], serde_json::json!({}));
 }
 
 #[tokio::test]

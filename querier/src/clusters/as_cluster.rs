@@ -1,6 +1,6 @@
-//! Queries that take the view of one cluster: they read only that one, and match series as its rules do.
+//! Queries that take the view of one cluster: they can read only that one, and match series as its rules do.
 
-use api::AsCluster;
+use api::{AsCluster, QueryAdmission, ReadScope};
 use model::LabelSet;
 
 use super::ClusterSet;
@@ -15,6 +15,25 @@ pub(super) struct ClusterStandpoint {
 }
 
 impl ClusterSet {
+    /// Returns the external labels that all clusters have which a query may read. A cluster that is away counts like the others, so no outage
+    /// changes how a query matches.
+    pub(super) fn find_only_labels(&self, scope: &ReadScope) -> Option<LabelSet> {
+        if scope.is_own || !self.reads_others() {
+            let state = self.own.as_ref()?.state().ok()?;
+            return Some(LabelSet::from_pairs(&state.settings().external_labels));
+        }
+        // The labels of stores are known only from those that answer.
+        let names = &scope.clusters;
+        if names.is_empty() && !self.thanos.is_empty() || names.iter().any(|name| self.thanos.has(name)) {
+            return None;
+        }
+        let chosen = self.named(self.options(scope.completeness, QueryAdmission::EXEMPT), names);
+        let own = chosen.own.iter().filter_map(|own| own.known.as_ref());
+        let mut clusters = own.chain(chosen.remotes.iter().flat_map(|remote| &remote.clusters));
+        let labels = &clusters.next()?.external;
+        clusters.all(|other| other.external == *labels).then(|| LabelSet::from_pairs(labels))
+    }
+
     pub(super) fn standpoint(&self, wanted: &AsCluster) -> ClusterStandpoint {
         let (own, remotes) = self.parties();
         let mut named = Vec::new();

@@ -326,7 +326,10 @@ impl ViewSource for ClusterSet {
     }
 
     fn implied_labels(&self, scope: &ReadScope) -> LabelSet {
-        scope.as_cluster.as_ref().map(|wanted| self.standpoint(wanted).implied_labels).unwrap_or_default()
+        match &scope.as_cluster {
+            Some(wanted) => self.standpoint(wanted).implied_labels,
+            None => self.find_only_labels(scope).unwrap_or_default(),
+        }
     }
 
     fn absence_warnings(&self) -> Vec<String> {

@@ -23,6 +23,7 @@ use model::{TenantScope, TimestampMs};
 use parking_lot::RwLock;
 use storage::{MemoryPool, QueryMemory, Queryable, ReaderClass, TenantMemory};
 
+use crate::ast::Expr;
 use crate::control::QueryControl;
 use crate::error::QueryError;
 use crate::exec::QueryBudget;
@@ -63,7 +64,9 @@ impl Engine {
     /// Creates an engine.
     pub fn new(config: EngineConfig) -> Self {
         let memory = MemoryPool::new(config.memory_bytes_total_max);
-        let results = Arc::new(ResultCache::new(config.result_cache_bytes_max));
+        // Whether a name is removed at the end is decided for a whole row, so no step of it can be reused with others.
+        let bytes_max = if config.delayed_name_removal { 0 } else { config.result_cache_bytes_max };
+        let results = Arc::new(ResultCache::new(bytes_max));
         let summaries = Arc::new(SummaryCache::new(config.summary_cache_bytes_max));
         Self {
             memory,
@@ -168,8 +171,9 @@ impl Engine {
             let options = options.clone();
             move |engine: &Self, query: &str| engine.plan_instant(query, time_ms, &options)
         };
-        let engine = &self.chosen(data.scope(), options);
+        let engine = self.chosen(data.scope(), options);
         let (expr, plan) = engine.planned(query, plan).await?;
+        let engine = &engine.without_needless_labels(&expr);
         engine.observe(&plan);
         PlannedQuery { engine, data, text: query, expr: expr.into(), plan: plan.into(), options }.run().await
     }
@@ -210,8 +214,9 @@ impl Engine {
             let options = options.clone();
             move |engine: &Self, query: &str| engine.plan_range(query, start_ms, end_ms, step_ms, &options)
         };
-        let engine = &self.chosen(data.scope(), options);
+        let engine = self.chosen(data.scope(), options);
         let (expr, plan) = engine.planned(query, plan).await?;
+        let engine = &engine.without_needless_labels(&expr);
         engine.observe(&plan);
         let query = PlannedQuery { engine, data, text: query, expr: expr.into(), plan: plan.into(), options };
         reuse::run(query).await
@@ -266,5 +271,17 @@ impl Engine {
             Arc::make_mut(&mut engine.config).implied_labels = options.implied_labels.clone();
         }
         engine
+    }
+
+    /// Returns the engine without implied labels, unless they can change the query.
+    fn without_needless_labels(mut self, expr: &Expr) -> Self {
+        if !self.config.implied_labels.is_empty() && !self.needs_implied_labels(expr) {
+            Arc::make_mut(&mut self.config).implied_labels = model::LabelSet::default();
+        }
+        self
+    }
+
+    fn needs_implied_labels(&self, expr: &Expr) -> bool {
+        self.config.implied_labels.iter().any(|(name, _)| crate::compares_across_label(expr, name))
     }
 }

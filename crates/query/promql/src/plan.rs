@@ -5,6 +5,7 @@
 //! repeats. Grids go from the root down, evaluation from the leaves up; both are loops over the arena.
 
 mod counts;
+mod implied_labels;
 pub(crate) mod info;
 mod interval_borders;
 mod intervals;
@@ -20,6 +21,7 @@ use std::ops::{Index, IndexMut};
 use model::{TenantScope, TimeRange, TimestampMs};
 use storage::{DownsampledSpan, SelectRequest};
 
+pub use self::implied_labels::compares_across_label;
 pub(crate) use self::interval_borders::{IntervalBorders, without_overhang};
 pub(crate) use self::narrowing::JoinFilters;
 pub use self::narrowing::ORIGIN_LABEL;

@@ -81,11 +81,16 @@ pub(crate) async fn examine(api: &QueryApi, params: &Params, expr: &Expr) -> Res
         _ => None,
     });
     let operators: Vec<_> = operators.take(JOINS_MAX).collect();
+    let implied =
+        api.queries.planning_options(&read_scope(params), promql::QueryOptions::default()).implied_labels;
+    let implied = implied.filtered(|name| promql::compares_across_label(expr, name));
     let mut found = Vec::new();
     for (node, binary) in operators {
         let left = labels_of(api, params, &expr.text_of(binary.lhs)).await?;
         let right = labels_of(api, params, &expr.text_of(binary.rhs)).await?;
-        let operands = Operands { binary: binary.clone(), sides: [left, right] };
+        let sides =
+            [left, right].map(|side| side.iter().map(|labels| labels.with_defaults(&implied)).collect());
+        let operands = Operands { binary: binary.clone(), sides };
         let query = params.get("query").to_owned();
         let rhs_start = expr.node(binary.rhs).span.start as usize;
         let external = api.queries.external_names();

@@ -86,7 +86,11 @@ impl Engine {
         let lookback_ms = options.lookback_ms.unwrap_or(self.config.lookback_ms);
         let mut plan = QueryPlan::new(expr, grid, end_ms, (lookback_ms, options.resolution), &self.config)?;
         if !options.selects_as_written {
-            plan.narrow_joins(expr, &self.config.implied_labels);
+            let none = model::LabelSet::default();
+            plan.narrow_joins(
+                expr,
+                if self.needs_implied_labels(expr) { &self.config.implied_labels } else { &none },
+            );
         }
         Ok(plan)
     }

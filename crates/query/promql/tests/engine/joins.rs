@@ -145,7 +145,7 @@ async fn only_duplicates_with_a_partner_are_an_error() {
 
 #[tokio::test]
 async fn a_series_that_lacks_an_implied_label_keeps_its_partner() {
-    let query = "bytes_total{namespace='a'} * on (namespace, pod) quota";
+    let query = "bytes_total{namespace='a'} * on (namespace, pod) (quota or sum(quota))";
     let implied_labels = LabelSet::from_pairs([("namespace", "a")]);
     let options = QueryOptions { implied_labels, ..QueryOptions::default() };
     let result = evaluate_with(&Engine::new(config(false)), memory(&PODS), query, MINUTE, &options).await;

@@ -26,7 +26,7 @@ pub(super) fn note_mismatch(groups: &[MatchGroup], names: &[String], span: Posit
     if right.iter().any(|group| keys.contains(&group.labels.without(&one_sided))) {
         let names = one_sided.join(", ");
         let text = format!(
-            "no series match, because one side lacks external labels ({names}): aggregate by them too, or set as_cluster"
+            "no series match, because one side lacks external labels ({names}): aggregate by them too, or choose one cluster"
         );
         meter.info(span, text);
     }
