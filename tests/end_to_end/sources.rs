@@ -326,6 +326,35 @@ async fn series_of_two_clusters_stay_two_although_their_labels_are_equal() {
 }
 
 #[tokio::test]
+async fn clusters_without_labels_both_count_unless_one_is_a_mirror() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let sites = [Site::plain(dir, "").await, Site::plain(dir, "").await];
+    for (site, value) in sites.iter().zip([4.0, 6.0]) {
+        site.write(&[series("load", &[], vec![(now_ms(), value)])]).await;
+    }
+    let tier_address = format!("127.0.0.1:{}", free_ports(1));
+    let listen = format!("    listen_address: '{tier_address}'\n");
+    let tier =
+        start_global(dir, "tier", &[("a", &sites[0].address), ("b", &sites[1].address)], &listen).await;
+    let above = start_global(dir, "above", &[("tier", &tier_address)], "").await;
+    for norn in [&tier, &above] {
+        until("the sum of both", async || {
+            let sum = ask(norn, "sum(load)", &[]).await;
+            if value(&sum) == Some("10") { Ok(()) } else { Err(sum.to_string()) }
+        })
+        .await;
+    }
+    let both = ask(&tier, "load", &[]).await;
+    assert_eq!([0, 1].map(|at| &both["data"]["result"][at]["metric"]["norn_cluster"]), ["a", "b"], "{both}");
+    let entry = format!("- {{name: b, addresses: ['{}'], mirror_of: a}}\n", sites[1].address);
+    fs::write(dir.join("copy.yml"), entry).expect("a file");
+    let mirrored =
+        start_global(dir, "mirrored", &[("a", &sites[0].address)], "    cluster_files: [copy.yml]\n").await;
+    becomes(&mirrored, "sum(load)", "4").await;
+}
+
+#[tokio::test]
 async fn since_and_replicas_hold_for_series_with_their_own_cluster_label() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();

@@ -4,7 +4,7 @@ use api::OtherCluster;
 use model::labels::quote;
 
 use super::ClusterSet;
-use crate::sources::same_labels::{describe_alike, group_alike};
+use crate::sources::same_labels::{AlikeClusters, group_alike};
 
 /// An entry or a source of Thanos, with all that keeps it from being read in full.
 pub(crate) struct CheckedEntry {
@@ -43,7 +43,7 @@ impl ClusterSet {
         for remote in &remotes {
             let name = remote.name();
             let same_labels =
-                alike.iter().filter(|group| group.contains(&name)).map(|group| describe_alike(group));
+                alike.iter().filter(|group| group.entries.contains(&name)).map(AlikeClusters::describe);
             let reasons = remote.problem().into_iter().chain(same_labels);
             let mut problems: Vec<_> = reasons
                 .map(|reason| EntryProblem {

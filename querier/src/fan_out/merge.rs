@@ -143,7 +143,8 @@ impl SeriesMerger {
             merged.push(QuerySeries { labels, samples: samples.remove(0) });
             return Ok(());
         }
-        let names = || origins.keys().map(|name| quote(name)).collect::<Vec<_>>().join(" and ");
+        let title = |name: &&str| if name.is_empty() { "this one".to_owned() } else { quote(name) };
+        let names = || origins.keys().map(title).collect::<Vec<_>>().join(" and ");
         let is_foreign = copies.iter().any(|(origin, _)| origin.role == OriginRole::Foreign);
         if is_foreign || self.clusters.iter().any(|cluster| cluster.has(&labels)) {
             let replicas = self.decode(&samples, TimeRange::ALL)?;
@@ -169,8 +170,8 @@ impl SeriesMerger {
         }
         self.apart.get_or_insert_with(|| {
             format!(
-                "clusters {} each have a series {labels}, so the label {ORIGIN_LABEL} tells them apart: rename the series' label \
-                 that hides an external label",
+                "clusters {} each have a series {labels}, so the label {ORIGIN_LABEL} tells them apart: give each cluster \
+                 an external label that no series has",
                 names()
             )
         });

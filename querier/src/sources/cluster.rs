@@ -83,10 +83,17 @@ impl RemoteQuerier {
 
     fn origin(&self, clusters: &[KnownCluster]) -> SeriesOrigin {
         let times = clusters.first().map_or(TimeRange::ALL, KnownCluster::times);
-        match clusters {
-            [known] => SeriesOrigin::new(&known.external, times, OriginRole::Cluster),
-            _ => SeriesOrigin { name: self.name().to_owned(), times, role: OriginRole::Cluster },
-        }
+        let name = match clusters {
+            [known] if !known.external.is_empty() || times != TimeRange::ALL => {
+                return SeriesOrigin::new(&known.external, times, OriginRole::Cluster);
+            }
+            // Without labels and `since`, nothing says that it holds samples of another cluster.
+            [known] if !known.is_announced_by_member() => {
+                format!("{}/{}", self.name(), known.uuid)
+            }
+            _ => self.name().to_owned(),
+        };
+        SeriesOrigin { name, times, role: OriginRole::Cluster }
     }
 
     /// Selects from all clusters at once. If two of them have the same series, asks each alone, to learn which is whose.

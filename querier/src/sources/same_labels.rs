@@ -1,5 +1,6 @@
 //! Clusters with the same external labels, whose series cannot be told apart. One mirrors the other ([`leave_one`]), or
-//! continues where the other ended ([`apply_since`]); else both are read, and their series are merged as replicas, with a warning.
+//! continues where the other ended ([`apply_since`]); else both are read, with a warning. Equal series are then merged as
+//! replicas if their labels name the cluster. Nothing says that clusters without labels are copies, so the series of each count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -81,8 +82,12 @@ fn set_times<'a>(clusters: impl Iterator<Item = (&'a mut KnownCluster, Option<Ti
     for (known, since_ms) in clusters.filter(|(known, _)| known.ready) {
         groups.entry(known.external.clone()).or_default().push((known, since_ms));
     }
-    for group in groups.into_values().filter(|group| group.len() > 1) {
+    for (labels, group) in groups.into_iter().filter(|(_, group)| group.len() > 1) {
         let starts: BTreeSet<Option<TimestampMs>> = group.iter().map(|(_, since_ms)| *since_ms).collect();
+        // Nothing says which of several clusters without labels a new one continues, and ending all would hide samples.
+        if labels.is_empty() && starts.len() < group.len() {
+            continue;
+        }
         for (known, since_ms) in group {
             // No other cluster covers the time before the first one.
             let since_ms_here = since_ms.filter(|_| starts.first() != Some(&since_ms));
@@ -102,42 +107,55 @@ pub(crate) fn are_alike<'a>(clusters: impl Iterator<Item = (&'a str, &'a KnownCl
     clusters.filter(|(_, known)| known.ready).any(|(_, known)| !seen.insert(&known.external))
 }
 
-/// Returns the entries of each group of clusters that have the same labels at the same times. Each cluster comes with the name of
-/// its entry.
+/// Clusters that have the same external labels at the same times.
+pub(crate) struct AlikeClusters<'a> {
+    /// The name of each one's entry.
+    pub(crate) entries: Vec<&'a str>,
+    has_labels: bool,
+}
+
+/// Returns the groups of clusters that have the same labels at the same times. Each cluster comes with the name of its entry.
 pub(crate) fn group_alike<'a>(
     clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>,
-) -> Vec<Vec<&'a str>> {
+) -> Vec<AlikeClusters<'a>> {
     let mut by_labels: BTreeMap<_, Vec<(&str, TimeRange)>> = BTreeMap::new();
     for (entry, known) in clusters.filter(|(_, known)| known.ready) {
         by_labels.entry(&known.external).or_default().push((entry, known.times()));
     }
     let mut groups = Vec::new();
-    for group in by_labels.into_values() {
+    for (labels, group) in by_labels {
         let count_within =
             |times: &TimeRange| group.iter().filter(|(_, other)| !other.intersect(times).is_empty()).count();
         let entries: Vec<&str> =
             group.iter().filter(|(_, times)| count_within(times) > 1).map(|(entry, _)| *entry).collect();
         if !entries.is_empty() {
-            groups.push(entries);
+            groups.push(AlikeClusters { entries, has_labels: !labels.is_empty() });
         }
     }
     groups
 }
 
-/// Returns what is wrong with a group of [`group_alike`], and what helps.
-pub(crate) fn describe_alike(entries: &[&str]) -> String {
-    let mut names: Vec<String> = entries.iter().map(|entry| quote(entry)).collect();
-    names.dedup();
-    let names = if let [hub] = names.as_slice() { format!("behind {hub}") } else { names.join(" and ") };
-    format!(
-        "clusters {names} have the same external labels, so their series are merged as replicas: give each cluster a label \
-         of its own in global.external_labels, or set mirror_of or since for one of them"
-    )
+impl AlikeClusters<'_> {
+    /// Returns what is wrong, and what helps.
+    pub(crate) fn describe(&self) -> String {
+        let mut names: Vec<String> = self.entries.iter().map(|entry| quote(entry)).collect();
+        names.dedup();
+        let names = if let [hub] = names.as_slice() { format!("behind {hub}") } else { names.join(" and ") };
+        let problem = if self.has_labels {
+            "have the same external labels, so their series are merged as replicas"
+        } else {
+            "have no external labels, so a series that both have counts for each"
+        };
+        format!(
+            "clusters {names} {problem}: give each cluster a label of its own in global.external_labels, or set mirror_of or since \
+             for one of them"
+        )
+    }
 }
 
-/// Returns warnings that name the clusters whose series are merged as replicas. Each cluster comes with the name of its entry.
+/// Returns warnings that name the clusters with the same labels. Each cluster comes with the name of its entry.
 pub(crate) fn alike_warnings<'a>(clusters: impl Iterator<Item = (&'a str, &'a KnownCluster)>) -> Vec<String> {
-    group_alike(clusters).iter().map(|entries| describe_alike(entries)).collect()
+    group_alike(clusters).iter().map(AlikeClusters::describe).collect()
 }
 
 #[cfg(test)]
@@ -263,7 +281,16 @@ mod tests {
     #[test]
     fn clusters_whose_times_overlap_are_alike() {
         let clusters = [known("eu"), KnownCluster { since_ms: Some(TimestampMs(10)), ..known("eu") }];
-        assert_eq!(group_alike(["a", "b"].into_iter().zip(&clusters)), [["a", "b"]]);
+        assert_eq!(group_alike(["a", "b"].into_iter().zip(&clusters))[0].entries, ["a", "b"]);
+    }
+
+    #[test]
+    fn a_cluster_without_labels_continues_another_only_if_there_is_just_one() {
+        for (count, until_ms) in [(2, Some(TimestampMs(10))), (3, None)] {
+            let mut clusters = vec![KnownCluster { ready: true, ..KnownCluster::default() }; count];
+            set_times(clusters.iter_mut().zip([None, Some(TimestampMs(10)), None]));
+            assert_eq!(clusters[0].until_ms, until_ms, "of {count}");
+        }
     }
 
     #[test]
@@ -272,6 +299,7 @@ mod tests {
         let warnings = alike_warnings(["a", "b", "c"].into_iter().zip(&clusters));
         assert_eq!(warnings.len(), 1);
         assert!(warnings[0].starts_with("clusters \"a\" and \"c\" have the same"), "{warnings:?}");
-        assert!(describe_alike(&["hub", "hub"]).starts_with("clusters behind \"hub\" have the same"));
+        let behind_hub = AlikeClusters { entries: vec!["hub", "hub"], has_labels: false };
+        assert!(behind_hub.describe().starts_with("clusters behind \"hub\" have no external labels"));
     }
 }
