@@ -162,26 +162,29 @@ async fn a_histogram_is_a_retry_as_a_whole_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn the_advised_lookback_counts_deltas_with_long_intervals() {
+async fn rare_deltas_with_long_intervals_count_once_in_any_range() {
     let dir = tempfile::tempdir().expect("a directory");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
     let api = norn.api();
     let start_ms = now_ms() / 1000 * 1000 - 7_200_000;
-    // Each names the start of its process. Up to 15 minutes after the previous one, a delta gets no baseline.
+    // Each names the start of its process.
     let ends_ms = [45, 51, 66, 82, 114].map(|minutes| start_ms + minutes * 60_000);
     for end_ms in ends_ms {
         export(&api, &orders(1, (start_ms, end_ms), 1)).await;
     }
-    let (_, text) =
-        api.ask("/api/v1/query", &[("query", "increase(orders_total[2h])")]).await.expect("an answer");
-    assert!(text.contains("lookback_delta=15m"), "{text}");
-    for end_ms in ends_ms {
-        // The range begins a second before the delta's end.
-        let time = (end_ms / 1000 + 299).to_string();
-        let query = "increase(orders_total[5m] anchored)";
-        let parameters = [("query", query), ("time", time.as_str()), ("lookback_delta", "15m")];
-        let data = api.data("/api/v1/query", &parameters).await.expect("an answer");
-        assert_eq!(data["result"][0]["value"][1], "1", "at {time}");
+    for (end_ms, seconds) in
+        ends_ms.into_iter().flat_map(|end_ms| [0, 150, 299].map(|seconds| (end_ms, seconds)))
+    {
+        for range in ["[5m]", "[5m] anchored"] {
+            let query =
+                format!("increase(orders_total{range}) + histogram_count(increase(native_size{range}))");
+            let found = api.instant(&query, Some(end_ms + seconds * 1000)).await.expect("an answer");
+            assert_eq!(
+                found.iter().map(|(_, value)| *value).collect::<Vec<_>>(),
+                [2.0],
+                "{query} after {seconds} s"
+            );
+        }
     }
 }
 

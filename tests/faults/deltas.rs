@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use futures::future::join_all;
-use serde_json::Value;
 use tests::harness::{RandomNumbers, choose_seed, exact_now_ms, now_ms};
 
 use self::senders::{Habit, Report, Sender, TICK_MS, list_senders};
@@ -116,7 +115,7 @@ impl DeltaRun {
 
     /// Compares the windows of a length that end at some ticks, and returns how many. It leaves out those with a border that is unsettled.
     async fn compare_windows(&self, api: &ApiClient, length: i64, ends: (i64, i64), pushdown: &str) -> usize {
-        let exact = self.ask_for_exact_query(api, length).await;
+        let exact = build_query(length);
         let deltas = self.evaluate(api, &exact, ends, pushdown).await;
         let totals = self.evaluate(api, &exact.replace("_delta", "_cumulative"), ends, pushdown).await;
         let names: BTreeSet<&String> = self.senders.iter().map(|sender| &sender.name).collect();
@@ -138,31 +137,15 @@ impl DeltaRun {
         }
         compared
     }
-
-    /// Returns the query that the answer to a plain `increase` of the deltas advises.
-    async fn ask_for_exact_query(&self, api: &ApiClient, length: i64) -> String {
-        let query = build_query("delta", length);
-        let [start, end] = [0, self.tick].map(|tick| format_seconds(self.end_ms(tick)));
-        let parameters = [("query", &*query), ("start", &*start), ("end", &*end), ("step", "1s")];
-        until("an info with a query", async || {
-            let (_, text) = api.ask("/api/v1/query_range", &parameters).await?;
-            let answer: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-            let infos = answer["infos"].as_array().into_iter().flatten();
-            let advised = infos.filter_map(|info| info.as_str()?.split('`').nth(1)).next();
-            advised.map(str::to_owned).ok_or(text)
-        })
-        .await
-    }
 }
 
 fn format_seconds(time_ms: i64) -> String {
     format!("{}.{:03}", time_ms / 1000, time_ms % 1000)
 }
 
-fn build_query(form: &str, length: i64) -> String {
-    let [sums, histograms] = [format!("events_{form}_total"), format!("sizes_{form}")];
+fn build_query(length: i64) -> String {
     format!(
-        "sum by (sender) (increase({sums}[{length}s]) or histogram_count(increase({histograms}[{length}s])))"
+        "sum by (sender) (increase(events_delta_total[{length}s] anchored) or histogram_count(increase(sizes_delta[{length}s] anchored)))"
     )
 }
 

@@ -145,6 +145,7 @@ impl BatchBuilder {
         let earlier_times = self.read_earlier_times(&series.labels, samples)?;
         samples.clear();
         chunk::read_merged(&series.chunks, self.range.start, self.range.end, samples)?;
+        samples.remove_previous_totals();
         for (position, time_ms) in samples.timestamps.iter().copied().enumerate() {
             if !spans.clone().any(|span| span.contains(time_ms))
                 || series.deleted.contains(time_ms)

@@ -268,6 +268,7 @@ impl RoundSlice<'_> {
             let Some(labels) = sender.client.relabel(&series.labels, &external) else { continue };
             let mut samples = Samples::default();
             chunk::read_merged(&series.chunks, time_ms, time_ms, &mut samples)?;
+            samples.remove_previous_totals();
             if samples.timestamps.is_empty() || !samples.histograms.is_empty() {
                 continue;
             }

@@ -5,9 +5,11 @@
 
 use crate::{Samples, TimestampMs};
 
-/// Why a sample of a total is not at the end of a delta. A greater mark implies the lesser one.
+/// Why a sample of a total is not at the end of a delta. A summary of several samples has the greatest of their marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DeltaMark {
+    /// It repeats the total 1 ms before a delta raises it, so that any range with that delta can count it. Only rates read it.
+    PreviousTotal,
     /// It is a baseline, or counts a delta shortly after its end. So the samples are not spaced as extrapolation assumes.
     Uneven,
     /// It counts a delta long after its end.
@@ -18,6 +20,7 @@ impl DeltaMark {
     /// Returns the start timestamp that stands for it.
     pub const fn to_start(self) -> TimestampMs {
         match self {
+            Self::PreviousTotal => TimestampMs(-4),
             Self::Uneven => TimestampMs(-2),
             Self::Late => TimestampMs(-3),
         }
@@ -25,7 +28,7 @@ impl DeltaMark {
 
     /// Returns the mark that a start timestamp stands for, if any.
     pub fn from_start(start_ms: TimestampMs) -> Option<Self> {
-        [Self::Uneven, Self::Late].into_iter().find(|mark| mark.to_start() == start_ms)
+        [Self::PreviousTotal, Self::Uneven, Self::Late].into_iter().find(|mark| mark.to_start() == start_ms)
     }
 
     /// Returns the greatest mark among some start timestamps.
@@ -39,6 +42,21 @@ impl Samples {
     pub fn start_without_mark(&self, position: usize) -> TimestampMs {
         let start_ms = self.start(position);
         if DeltaMark::from_start(start_ms).is_some() { TimestampMs::ZERO } else { start_ms }
+    }
+
+    /// Returns whether the sample at a position is a [`DeltaMark::PreviousTotal`].
+    pub fn is_previous_total(&self, position: usize) -> bool {
+        self.start(position) == DeltaMark::PreviousTotal.to_start()
+    }
+
+    /// Removes the samples that are a [`DeltaMark::PreviousTotal`]. If there are any, returns all samples as they were.
+    pub fn remove_previous_totals(&mut self) -> Option<Self> {
+        if !self.start_timestamps.contains(&DeltaMark::PreviousTotal.to_start()) {
+            return None;
+        }
+        let all = std::mem::take(self);
+        self.extend_from(&all, (0..all.len()).filter(|at| !all.is_previous_total(*at)));
+        Some(all)
     }
 
     /// Removes the marks, and returns the greatest.

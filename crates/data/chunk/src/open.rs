@@ -91,6 +91,11 @@ impl OpenChunk {
         (self.samples > 0).then_some(self.last_ms)
     }
 
+    /// Returns the distance between the last two timestamps, ms; 0 with fewer.
+    pub fn last_step_ms(&self) -> i64 {
+        self.delta_ms
+    }
+
     /// Returns the last value, or `None` when empty.
     pub fn last_value(&self) -> Option<f64> {
         (self.samples > 0).then_some(f64::from_bits(self.last_bits))

@@ -79,6 +79,14 @@ impl OpenRun {
         }
     }
 
+    /// Returns the distance between the last two timestamps, ms; 0 with fewer.
+    pub fn last_step_ms(&self) -> i64 {
+        match self {
+            Self::Floats(open) => open.last_step_ms(),
+            Self::Wide(open) => open.last_step_ms(),
+        }
+    }
+
     /// Returns the last value, or `None` when empty.
     pub fn last_value(&self) -> Option<SampleValue> {
         match self {

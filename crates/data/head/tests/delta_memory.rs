@@ -43,7 +43,11 @@ fn add_round(head: &Head, end_ms: TimestampMs) {
         let index = builder.declare(&labels);
         builder.push_declared(index, end_ms, 1.0);
         let start_ms = end_ms.saturating_sub(if number % 2 == 0 { 10_000 } else { 1000 });
-        builder.widen_last_as_delta(start_ms, Some(DeltaOrigin { hash: 1, is_movable: true }), None);
+        builder.widen_last_as_delta(
+            start_ms,
+            Some(DeltaOrigin { hash: 1, is_movable: true, repeats_total: false }),
+            None,
+        );
     }
     let outcome =
         head.apply(end_ms, &AppendBatch::decode(&builder.finish()).expect("a builder writes batches"));

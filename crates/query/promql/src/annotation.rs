@@ -52,13 +52,6 @@ impl QueryAnnotations {
         }
     }
 
-    /// Gives an info another text, if it is there.
-    pub(crate) fn reword_info(&mut self, text: &str, write: impl FnOnce() -> String) {
-        if let Some(location) = self.found.remove(&(AnnotationLevel::Info, text.to_owned())) {
-            self.add(AnnotationLevel::Info, write(), location);
-        }
-    }
-
     /// Adds the annotations of another evaluation.
     pub(crate) fn extend(&mut self, other: Self) {
         self.raised.extend(other.raised);

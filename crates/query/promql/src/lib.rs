@@ -12,7 +12,7 @@
 //! 5. `exec`: `exec::evaluator` walks over the nodes and gives each operator its operands. `exec::selector` and
 //!    `exec::range` read samples, the other modules turn tables of floats and histograms (`exec::vector`) into such
 //!    tables; `exec::partial` is a table that travels. Memory is charged before it is allocated (`exec::meter`).
-//! 6. `value`, `annotation` with `delta_advice`, `explain`: what the caller gets.
+//! 6. `value`, `annotation`, `explain`: what the caller gets.
 //!
 //! `series_parts` finds the parts of an aggregation, and `rewrite` changes single nodes of a query: both help
 //! users to look into a result.
@@ -25,7 +25,6 @@
 mod annotation;
 pub mod ast;
 mod control;
-mod delta_advice;
 mod engine;
 mod error;
 mod exec;
@@ -53,7 +52,7 @@ pub use parser::{
     FeatureGate, NESTING_MAX, PATTERN_BYTES_MAX, ParserOptions, QUERY_BYTES_MAX, parse, parse_matchers,
     parse_selector, parse_selector_with, parse_with,
 };
-pub use plan::ORIGIN_LABEL;
+pub use plan::{ORIGIN_LABEL, compares_across_label};
 pub use pushdown::{PushdownReport, PushdownRun, is_separable_by, prefers_intervals};
 pub use series_parts::SeriesPart;
 pub use value::{MatrixSeries, QueryResult, QueryStats, QueryValue, VectorSample};

@@ -191,6 +191,7 @@ impl SeriesPacker {
             Some((labels, Some(source))) => {
                 self.samples.truncate(0);
                 source.read(range, &mut self.samples)?;
+                self.samples.remove_previous_totals();
                 self.encode_samples(labels);
             }
             Some((labels, None)) => self.series(Series { labels: wire_labels(labels), chunks: Vec::new() }),

@@ -267,6 +267,7 @@ impl MergeWork {
             let end_ms = range.closed().end;
             chunk::read_merged(&listed, start_ms, end_ms, finer.column_mut(*content))?;
         }
+        finer.last.remove_previous_totals();
         let intervals = match self.of_ms {
             0 => intervals::from_samples(&finer.last, resolution_ms),
             _ => intervals::from_intervals(&finer, resolution_ms),

@@ -166,6 +166,11 @@ impl OpenWide {
         (self.samples > 0).then_some(self.state.time_ms)
     }
 
+    /// Returns the distance between the last two timestamps, ms; 0 with fewer.
+    pub fn last_step_ms(&self) -> i64 {
+        if self.samples > 1 { self.state.delta_ms } else { 0 }
+    }
+
     /// Returns the last value, or `None` when empty.
     pub fn last_value(&self) -> Option<&SampleValue> {
         (self.samples > 0).then_some(&self.last)

@@ -6,6 +6,7 @@
 //! 2. A total that starts, or continues after a pause, has a *baseline* sample before it, so that `increase` sees the
 //!    first delta.
 //! 3. A sample at another time than the end of its delta has a [`DeltaMark`].
+//! 4. The total before a delta is repeated 1 ms before the new one, if that time is free. So a range has both or neither.
 //!
 //! Only deltas with a [`DeltaOrigin`] follow the rules of cluster level 9, so older logs replay as they were applied.
 //!
@@ -45,6 +46,10 @@ pub(crate) struct IncomingDelta {
 }
 
 impl IncomingDelta {
+    fn repeats_total(&self) -> bool {
+        self.origin.is_some_and(|origin| origin.repeats_total)
+    }
+
     /// Returns the mark for a sample that is stored for this delta at `time_ms`, if it needs one.
     fn mark_at(&self, time_ms: TimestampMs) -> Option<DeltaMark> {
         let is_late = time_ms.ms_since(self.interval.end) > USUAL_INTERVAL_MS;
@@ -153,7 +158,7 @@ impl HeadState {
     }
 
     /// Appends a baseline and a total. If the baseline does not fit before `end_ms`, it is stored at `end_ms`, and the
-    /// total 1 ms later.
+    /// total just after it.
     fn append_with_baseline(
         &mut self,
         delta: &IncomingDelta,
@@ -161,8 +166,30 @@ impl HeadState {
         (end_ms, total): (TimestampMs, SampleValue),
     ) -> Option<SampleVerdict> {
         let baseline_ms = baseline_ms.min(end_ms);
-        self.store_for(delta, baseline_ms, baseline)?;
-        self.store_for(delta, end_ms.max(baseline_ms.saturating_add(1)), total)
+        self.store_for(delta, baseline_ms, baseline.clone())?;
+        let distance_ms = 1 + i64::from(delta.repeats_total());
+        let total_ms = end_ms.max(baseline_ms.saturating_add(distance_ms));
+        self.raise_total(delta, (baseline_ms, baseline), (total_ms, total))
+    }
+
+    /// Appends a new total after the newest sample, which it repeats first if there is room.
+    fn raise_total(
+        &mut self,
+        delta: &IncomingDelta,
+        (newest_ms, newest): (TimestampMs, SampleValue),
+        (total_ms, total): (TimestampMs, SampleValue),
+    ) -> Option<SampleVerdict> {
+        let before_ms = total_ms.saturating_sub(1);
+        if delta.repeats_total() && newest_ms < before_ms && self.sealed_until_ms <= before_ms {
+            self.append_value(
+                delta.stamp_ms,
+                delta.series,
+                before_ms,
+                newest,
+                Some(DeltaMark::PreviousTotal),
+            )?;
+        }
+        self.store_for(delta, total_ms, total)
     }
 
     /// Appends the total with a delta, as that of an interval that ends after the newest sample, and a baseline if one is needed.
@@ -189,7 +216,7 @@ impl HeadState {
         if was_idle && (baseline_ms < end_ms || was_long_idle) {
             return self.append_with_baseline(delta, (baseline_ms, before), (end_ms, total));
         }
-        self.store_for(delta, end_ms, total)
+        self.raise_total(delta, (newest_ms, before), (end_ms, total))
     }
 
     /// Handles a delta that does not end after the newest sample. Stored totals never change, so one that was not counted yet is

@@ -6,7 +6,6 @@ use batch::{AppendBatch, BatchBuilder, BatchOutcome, DeltaOrigin, RefusalKind};
 use model::histogram::HistogramSpan;
 use model::{DeltaMark, FloatHistogram, LabelSet, Samples, TimeRange, TimestampMs};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use crate::{Head, HeadConfig, RecentDeltas};
 
@@ -25,7 +24,7 @@ fn head(late_window_ms: i64) -> Head {
 }
 
 fn from_pod(hash: u64) -> Option<DeltaOrigin> {
-    Some(DeltaOrigin { hash, is_movable: true })
+    Some(DeltaOrigin { hash, is_movable: true, repeats_total: false })
 }
 
 /// Adds a delta of 1 for the second before `end_ms`.
@@ -93,6 +92,20 @@ fn samples_at_other_times_than_the_ends_of_their_deltas_are_marked() {
 }
 
 #[test]
+fn the_total_is_repeated_just_before_each_delta_raises_it() {
+    let head = head(NOW_MS);
+    let origin = Some(DeltaOrigin { hash: 1, is_movable: true, repeats_total: true });
+    for end_ms in [5000, 6000, 90_000, 7000] {
+        assert_eq!(add(&head, origin, end_ms).accepted, 1);
+    }
+    let all = read(&head, TimeRange::ALL);
+    let repeated = (0..all.len()).filter(|at| all.is_previous_total(*at));
+    let repeated: Vec<_> = repeated.map(|at| (all.timestamps[at].0, all.floats[at])).collect();
+    assert_eq!(repeated, [(4999, 0.0), (5999, 1.0), (89_999, 2.0)]);
+    assert_eq!((all.len(), all.floats.last()), (10, Some(&4.0)));
+}
+
+#[test]
 fn a_delta_that_ends_at_the_cut_has_a_baseline_after_a_long_pause() {
     for (origin, expected) in
         [(from_pod(1), &[(100_000, 1.0), (100_001, 2.0)][..]), (None, &[(100_000, 2.0)][..])]
@@ -143,7 +156,7 @@ fn a_backlog_is_added_at_the_cut() {
 
 #[test]
 fn a_backlog_that_may_not_be_counted_is_refused() {
-    let unmovable = Some(DeltaOrigin { hash: 1, is_movable: false });
+    let unmovable = Some(DeltaOrigin { hash: 1, is_movable: false, repeats_total: false });
     for (origin, late_window_ms, forgotten_until_ms, is_counted) in [
         (from_pod(1), 4000, 5999, true),
         (from_pod(1), 3999, 5999, false),
@@ -183,7 +196,7 @@ fn a_coarse_total_starts_again_in_the_next_period() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(9), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
     fn each_event_counts_once_through_retries_queues_and_cuts(

@@ -4,7 +4,6 @@ use batch::{AppendBatch, BatchBuilder, BatchOutcome, RefusalKind};
 use model::histogram::{CUSTOM_BUCKETS_SCHEMA, HistogramSpan};
 use model::{FloatHistogram, LabelSet, Samples, TimeRange, TimestampMs, stale_nan};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use crate::{Head, HeadConfig};
 
@@ -141,7 +140,7 @@ fn histograms_are_added_in_their_common_layout() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(51), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
     fn in_any_order_and_with_any_retries_the_total_is_the_sum(sent in prop::collection::vec(1..200_i64, 1..300)) {

@@ -28,7 +28,9 @@ impl SeriesChunks {
     pub(super) fn rows(&self, range: TimeRange, resolution_ms: i64) -> Result<Vec<TableRow>, ChunkError> {
         let read = |at: usize, start_ms: TimestampMs| {
             let mut samples = Samples::default();
-            chunk::read_merged(&self.0[at], start_ms, range.end, &mut samples).map(|()| samples)
+            chunk::read_merged(&self.0[at], start_ms, range.end, &mut samples)?;
+            samples.remove_previous_totals();
+            Ok::<_, ChunkError>(samples)
         };
         let points = read(0, range.start.saturating_sub(resolution_ms))?;
         let is_live = |at: &usize| !points.value(*at).is_stale();

@@ -185,6 +185,7 @@ fn encode_series(
 ) -> Result<Option<TimeSeries>, ApiError> {
     let mut samples = Samples::default();
     series.samples.read(range, &mut samples)?;
+    samples.remove_previous_totals();
     if samples.is_empty() {
         return Ok(None);
     }

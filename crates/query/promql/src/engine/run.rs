@@ -22,7 +22,6 @@ use super::totals::PlanTotals;
 use super::workers::on_workers;
 use super::{Engine, PlanReader, PushdownChoice, QueryOptions, SummarizedSets, is_too_large};
 use crate::ast::Expr;
-use crate::delta_advice;
 use crate::error::QueryError;
 use crate::exec::{self, EvalResult, EvalWorkers, FoldedSeries, QueryBudget, StopReason};
 use crate::plan::{QueryPlan, StepGrid};
@@ -280,7 +279,6 @@ impl QueryRun<'_> {
         warnings.dedup();
         let mut raised = std::mem::take(&mut annotations.raised);
         raised.retain(|(location, _)| self.query.plan[location.node].grid == self.query.plan.query);
-        delta_advice::add_exact_query(&mut annotations, &self.query.expr);
         let (evaluation_warnings, infos) = annotations.into_texts(text, engine.config.annotations_max);
         warnings.extend(evaluation_warnings);
         let explanation = options.explain.then(|| Box::new(self.explain().with_run(&nodes)));

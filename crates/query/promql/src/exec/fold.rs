@@ -66,7 +66,8 @@ impl FoldedSeries {
         workers: EvalWorkers,
     ) -> Result<(), QueryError> {
         let meter = Meter::new(self.node, budget, workers);
-        let finds_resets = self.folding.is_some_and(|folding| folding.kind.finds_resets());
+        let kind = self.folding.map(|folding| folding.kind);
+        let finds_resets = kind.is_some_and(SummaryKind::finds_resets);
         let labels: Vec<&LabelSet> = series.iter().map(|one| &one.labels).collect();
         self.append(&labels, &meter, &|index, out| {
             let source = &series[index].samples;
@@ -74,9 +75,12 @@ impl FoldedSeries {
             // There must be room for the decoded samples; the worker holds the buffer's bytes.
             meter.block_memory().grow((more * SAMPLE_BYTES) as u64)?;
             source.read(range, out)?;
-            if !finds_resets {
+            if kind.is_some_and(|kind| kind != SummaryKind::Counter) {
+                out.remove_previous_totals();
+            }
+            if kind.is_some() && !finds_resets {
                 out.start_timestamps.clear();
-            } else if !keeps_starts {
+            } else if !(keeps_starts && finds_resets) {
                 out.keep_only_delta_marks();
             }
             if finds_resets {

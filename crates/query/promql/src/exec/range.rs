@@ -6,6 +6,7 @@
 
 mod counter;
 mod cursor;
+mod deltas;
 mod estimates;
 pub(super) mod extended;
 mod histogram;
@@ -40,7 +41,6 @@ use super::selector::SeriesScan;
 use super::step_values::{StepValues, hull};
 use super::vector::{SeriesMeta, VectorRow, VectorRows};
 use crate::ast::PositionRange;
-use crate::delta_advice;
 use crate::error::QueryError;
 use crate::function::FunctionKind;
 use crate::plan::{StepGrid, TimeReference};
@@ -66,6 +66,8 @@ pub(super) struct RangeWindow<'a> {
     pub(super) before_ms: i64,
     /// The intervals that stand in for the window, where the series is downsampled.
     pub(super) intervals: Option<CoveredIntervals>,
+    /// Whether a change between its samples is continued towards its borders.
+    is_extrapolated: bool,
     /// The step's time; differs from `end_ms` by offset and `@`.
     pub(super) step_time: TimestampMs,
     /// The scalar arguments at this step, in order.
@@ -91,6 +93,15 @@ pub(super) enum RangeSamples<'a> {
     Computed(VectorRows, StepGrid),
     /// What the function needs of a subquery that was evaluated in slices.
     Folded(Vec<(LabelSet, Samples)>),
+}
+
+/// What is read of a series besides its floats.
+struct ReadSeries {
+    histograms: HistogramSeries,
+    /// The windows, where the series is downsampled.
+    intervals: Option<IntervalWindows>,
+    /// All samples of a total of deltas, for a function that adds those up.
+    deltas: Option<Samples>,
 }
 
 /// A scalar argument at each step, and its position in the query.
@@ -157,7 +168,23 @@ impl<'a> RangeCall<'a> {
         if let Some(scan) = self.results() {
             return scan.result_row(&scan.series[index], &self.grid, buffer);
         }
-        let (histograms, intervals) = self.read(index, buffer)?;
+        let ReadSeries { histograms, intervals, deltas } = self.read(index, buffer)?;
+        let mut row = self.evaluate_series(index, buffer, histograms, intervals)?;
+        // Intervals hold the whole change of their time already.
+        if let Some(all) = deltas.filter(|_| intervals.is_none()) {
+            self.add_up_deltas(self.range.samples.metric_name(index), all, &mut row)?;
+        }
+        Ok(row)
+    }
+
+    /// Returns the row of a series whose floats are in `buffer`.
+    fn evaluate_series(
+        &self,
+        index: usize,
+        buffer: &Samples,
+        histograms: HistogramSeries,
+        intervals: Option<IntervalWindows>,
+    ) -> Result<VectorRow, QueryError> {
         self.check_factors(buffer, &histograms)?;
         if !histograms.is_empty() || intervals.is_some() && estimates::is_estimated(self.kind) {
             let mut row = VectorRow::default();
@@ -183,39 +210,32 @@ impl<'a> RangeCall<'a> {
         Ok(VectorRow::from_floats(floats))
     }
 
-    /// Reads all samples of a series, without staleness markers. Puts the floats into `out`; returns the histograms, and
-    /// the windows where the series is downsampled.
-    fn read(
-        &self,
-        index: usize,
-        out: &mut Samples,
-    ) -> Result<(HistogramSeries, Option<IntervalWindows>), QueryError> {
+    /// Reads all samples of a series, without staleness markers, and puts the floats into `out`.
+    fn read(&self, index: usize, out: &mut Samples) -> Result<ReadSeries, QueryError> {
+        let computed = |histograms| Ok(ReadSeries { histograms, intervals: None, deltas: None });
         match &self.range.samples {
             RangeSamples::Stored(scan) => {
-                if let Some(mark) = scan.read(&scan.series[index], out)? {
-                    for info in delta_advice::list_infos(self.kind, self.range.reference.mode, mark) {
-                        self.meter.info(self.range.span, info);
-                    }
-                }
+                let deltas = scan.read(&scan.series[index], out)?;
+                let deltas = deltas.and_then(|deltas| self.take_deltas(deltas, out));
                 if scan.reference.coarse.is_some() && counts_gaps(self.kind) {
                     // Intervals hide resets, which are not samples.
                     out.hidden.clear();
                 }
                 let intervals =
                     IntervalWindows::for_series(self.kind, &scan.reference, &self.grid, &out.timestamps);
-                Ok((split(out), intervals))
+                Ok(ReadSeries { histograms: split(out), intervals, deltas })
             }
             RangeSamples::Computed(vector, grid) => {
                 out.clear();
                 let row = &vector.rows[index];
                 row.floats.iter().for_each(|(step, value)| out.push(grid.time(step), *value));
-                Ok((row_histograms(row, grid), None))
+                computed(row_histograms(row, grid))
             }
             RangeSamples::Folded(series) => {
                 let (_, samples) = &series[index];
                 out.clear();
                 out.extend_from(samples, 0..samples.len());
-                Ok((split(out), None))
+                computed(split(out))
             }
         }
     }
@@ -332,7 +352,7 @@ impl<'a> RangeCall<'a> {
                     self.row(index, &mut buffer)?.sampled_steps().for_each(|step| seen[step] = true);
                     continue;
                 }
-                let (histograms, intervals) = self.read(index, &mut buffer)?;
+                let ReadSeries { histograms, intervals, .. } = self.read(index, &mut buffer)?;
                 self.each_window(&buffer, &histograms, intervals, |step, _| seen[step] = true);
             }
             present.lock().iter_mut().zip(seen).for_each(|(present, seen)| *present |= seen);
@@ -421,6 +441,7 @@ fn window_of<'a>(
         end_ms,
         before_ms: reference.before_ms,
         intervals: None,
+        is_extrapolated: true,
         step_time,
         params: [0.0; 2],
     }

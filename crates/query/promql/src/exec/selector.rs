@@ -37,6 +37,13 @@ pub(super) enum SelectorOutput {
     StartTimestamp,
 }
 
+/// What the marks of a total of deltas say. The samples that are read have no marks, and no previous totals.
+pub(super) struct DeltaSamples {
+    pub(super) greatest_mark: DeltaMark,
+    /// The samples as they are stored, if they have a [`DeltaMark::PreviousTotal`].
+    pub(super) with_previous_totals: Option<Samples>,
+}
+
 /// Reads the series of a selector for the steps of its node.
 pub(super) struct SeriesScan<'a> {
     pub(super) series: &'a [QuerySeries],
@@ -119,12 +126,12 @@ impl SeriesScan<'_> {
         Ok(row)
     }
 
-    /// Reads the samples of a series that the steps look at. Returns the greatest mark that they had.
+    /// Reads the samples of a series that the steps look at. Returns more of a total of deltas.
     pub(super) fn read(
         &self,
         series: &QuerySeries,
         out: &mut Samples,
-    ) -> Result<Option<DeltaMark>, QueryError> {
+    ) -> Result<Option<DeltaSamples>, QueryError> {
         // The newest whole interval of a step, and the one before it, may end before the step's window.
         let slack_ms = self.reference.coarse.map_or(0, |coarse| 2 * coarse.resolution_ms);
         self.read_within(
@@ -149,7 +156,7 @@ impl SeriesScan<'_> {
         series: &QuerySeries,
         range: TimeRange,
         out: &mut Samples,
-    ) -> Result<Option<DeltaMark>, QueryError> {
+    ) -> Result<Option<DeltaSamples>, QueryError> {
         out.clear();
         let more = series.samples.sample_count_max().saturating_sub(out.timestamps.capacity());
         if more > 0 {
@@ -164,7 +171,14 @@ impl SeriesScan<'_> {
         } else {
             series.samples.read(range, out)?;
         }
-        let mark = out.take_delta_marks();
+        let mut with_previous_totals = out.remove_previous_totals();
+        if let Some(all) = &mut with_previous_totals {
+            self.meter.block_memory().grow(all.size_bytes() as u64)?;
+            if self.plan.counts_only {
+                counts::without_buckets(all);
+            }
+        }
+        let mark = out.take_delta_marks().or(with_previous_totals.as_ref().map(|_| DeltaMark::PreviousTotal));
         if !self.use_start_timestamps {
             out.start_timestamps.clear();
         }
@@ -176,7 +190,7 @@ impl SeriesScan<'_> {
         }
         let histograms = out.histograms.iter().map(|(_, histogram)| histogram_samples(histogram));
         self.meter.count_read(out.len() + histograms.sum::<usize>())?;
-        Ok(mark)
+        Ok(mark.map(|greatest_mark| DeltaSamples { greatest_mark, with_previous_totals }))
     }
 
     /// Returns the samples of a range selector that is the whole query, without staleness markers.

@@ -37,6 +37,7 @@ fn frames(series: &QuerySeries, range: TimeRange, query_index: i64) -> Result<Ve
     let mut frames = Vec::new();
     let mut samples = Samples::default();
     series.samples.read(range, &mut samples)?;
+    samples.remove_previous_totals();
     let mut chunks = Vec::new();
     let mut bytes = 0;
     let runs = tsdb::runs(&samples, CHUNK_SAMPLES);

@@ -6,7 +6,7 @@ use super::over_time::count_hidden;
 use super::{RangeWindow, start_time};
 
 /// Samples further apart than this many mean gaps are not continued up to the border.
-const EXTRAPOLATION_GAPS_MAX: f64 = 1.1;
+pub(super) const EXTRAPOLATION_GAPS_MAX: f64 = 1.1;
 
 /// Returns whether a metric's name is that of a counter, or there is none.
 pub(super) fn is_counter_name(name: &str) -> bool {
@@ -91,6 +91,9 @@ pub(super) fn growth(window: &RangeWindow<'_>, sampled: &WindowCoverage, to_zero
     if let Some(intervals) = window.intervals {
         // Intervals hold the whole change of their time, also where the series begins or ends.
         return (window.end_ms - window.start_ms) as f64 / intervals.length_ms() as f64;
+    }
+    if !window.is_extrapolated {
+        return 1.0;
     }
     let seconds = |from: TimestampMs, to: TimestampMs| (to - from) as f64 / 1000.0;
     let mut to_start = seconds(window.start_ms, sampled.first_ms);

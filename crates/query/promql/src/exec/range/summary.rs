@@ -34,9 +34,26 @@ pub(crate) fn find_summary_kind(function: K) -> Option<SummaryKind> {
 pub(in crate::exec) fn summarize(
     kind: SummaryKind,
     samples: &Samples,
-    mut piece: Range<usize>,
+    piece: Range<usize>,
     out: &mut Samples,
 ) {
+    let has_starts = !samples.start_timestamps.is_empty();
+    let repeated = has_starts.then(|| piece.clone().find(|at| samples.is_previous_total(*at))).flatten();
+    let Some(repeated) = repeated else {
+        return summarize_runs(kind, samples, piece, out);
+    };
+    let mut totals = Samples::default();
+    totals.extend_from(samples, piece.filter(|at| !samples.is_previous_total(*at)));
+    summarize_runs(kind, &totals, 0..totals.len(), out);
+    // A rate needs only the first previous total of its window.
+    if kind == S::Counter {
+        let time_ms = samples.timestamps[repeated];
+        let position = out.timestamps.partition_point(|other_ms| *other_ms < time_ms);
+        out.insert(position, time_ms, samples.start(repeated), samples.value(repeated));
+    }
+}
+
+fn summarize_runs(kind: SummaryKind, samples: &Samples, mut piece: Range<usize>, out: &mut Samples) {
     let is_plain = samples.histograms.is_empty() && samples.start_timestamps.is_empty();
     while !piece.is_empty() {
         // Functions notice where the form of samples changes, so each run of one form is summarized alone.
