@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batch::{AppendBatch, BatchError, BatchOutcome};
+use batch::{AppendBatch, BatchError, BatchOutcome, ScreenedBatch};
 use bytes::Bytes;
 use cluster::DeleteOrder;
 use control::{ControlFeed, consensus_status};
@@ -73,9 +73,12 @@ struct QueuedBatch {
     /// As it was queued, without what was screened out.
     bytes: Bytes,
     screened_out: Option<ScreenedOut>,
+    /// The samples of standbys that were taken out before that.
+    standby_copies: Option<ScreenedBatch>,
     /// Whether it has several pushes, which their writer sends again alone after a refusal.
     is_joined: bool,
-    outcome: oneshot::Receiver<Result<Bytes, AppendError>>,
+    /// `None` if nothing is left for the log, as is usual for a standby.
+    outcome: Option<oneshot::Receiver<Result<Bytes, AppendError>>>,
     _memory: RequestMemory,
 }
 
@@ -253,6 +256,13 @@ impl IngestService {
         // A batch that cannot be decoded must not reach the log, where it would stop every replica.
         let batch = decode_batch(&bytes)?;
         check_delta_origins(&batch)?;
+        let copies = replica.head().find_standby_copies(&batch);
+        let (batch, bytes, standby_copies) = if copies.is_empty() {
+            (batch, bytes, None)
+        } else {
+            let (rest, copies) = ScreenedBatch::without_duplicates(&batch, &copies);
+            (decode_batch(&rest)?, rest, Some(copies))
+        };
         // Other senders can keep late samples until there is room. A scraper has no queue on disk.
         if !request.is_scraped {
             self.late_budget.admit(&replica, &batch)?;
@@ -266,8 +276,23 @@ impl IngestService {
             Some((rest, screened_out)) => (decode_batch(&rest)?, rest, Some(screened_out)),
             None => (batch, bytes, None),
         };
-        let outcome = replica.submit(bytes.clone(), batch, request, span).await?;
-        Ok(QueuedBatch { bytes, screened_out, is_joined: request.is_joined, outcome, _memory: memory })
+        let is_empty = batch.declared().is_empty()
+            && batch.samples().is_empty()
+            && batch.exemplars().is_empty()
+            && batch.metadata().is_empty();
+        let outcome = if is_empty && standby_copies.is_some() {
+            None
+        } else {
+            Some(replica.submit(bytes.clone(), batch, request, span).await?)
+        };
+        Ok(QueuedBatch {
+            bytes,
+            screened_out,
+            standby_copies,
+            is_joined: request.is_joined,
+            outcome,
+            _memory: memory,
+        })
     }
 
     /// Checks that this node may take appends, and that the writer may send them.
@@ -343,8 +368,12 @@ impl IngestService {
         batch: QueuedBatch,
     ) -> Result<(Bytes, Vec<LimitRefusal>), AppendError> {
         let stopping = "this node is stopping; the batch's outcome is unknown";
-        let mut bytes =
-            batch.outcome.await.map_err(|_| AppendError::failed(ErrorKind::Unavailable, stopping))??;
+        let mut bytes = match batch.outcome {
+            Some(outcome) => {
+                outcome.await.map_err(|_| AppendError::failed(ErrorKind::Unavailable, stopping))??
+            }
+            None => BatchOutcome::default().encode(),
+        };
         let mut outcome = BatchOutcome::decode(&bytes).expect("apply has just encoded it");
         let mut refusals = Vec::new();
         if outcome.over_limit > 0 && !batch.is_joined {
@@ -360,6 +389,10 @@ impl IngestService {
         self.metrics.count_stored(&outcome);
         if !batch.is_joined {
             self.metrics.count_refused(&outcome);
+        }
+        if let Some(copies) = batch.standby_copies {
+            copies.restore(&mut outcome);
+            bytes = outcome.encode();
         }
         Ok((bytes, refusals))
     }

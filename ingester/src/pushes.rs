@@ -1,7 +1,7 @@
 //! Samples pushed to an ingester, by any protocol: any ingester accepts them, and the writer routes them to their shards.
 //!
 //! - `metrics` counts them, and logs those that are not stored; `otlp_service` is OpenTelemetry's gRPC.
-//! - `ha_pairs` elects one replica among Prometheus servers that send the same series; `standbys` notices those whose series differ.
+//! - `ha_pairs` elects one replica among Prometheus servers that send the same series.
 //! - `groups` keeps what batch jobs push in the control state, and `sampler` stores it periodically, as if it were scraped.
 //! - `read_only` refuses all pushes to a cluster with a read-only bucket, and `reserving` those for which memory is short.
 //! - `startup` refuses them until the ingester knows its cluster.
@@ -13,7 +13,6 @@ mod otlp_service;
 mod read_only;
 mod reserving;
 mod sampler;
-mod standbys;
 mod startup;
 
 use std::sync::Arc;
@@ -42,7 +41,6 @@ use self::read_only::ReadOnlyPorts;
 use self::reserving::ReservingWriter;
 use self::sampler::PushedGroupSampler;
 use crate::IngesterConfig;
-use crate::shard::HostedShards;
 
 /// For how long a push asks again while the control group has no leader.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(8);
@@ -103,14 +101,13 @@ impl PushReceivers {
         plane: &ControlPlane,
         session: Arc<ClusterSession>,
         writer: Arc<ShardWriter>,
-        shards: Arc<HostedShards>,
     ) -> Self {
         let config = ingester.pushes.clone();
         let control = plane.group.clone();
         let feed = plane.feed.clone();
         let metrics = PushMetrics::new(context.metrics());
         let reporter = Arc::new(PushReporter::new(metrics));
-        let pairs = Arc::new(HaPairsPort::new(control.clone(), session.clone(), shards, config.ha_pairs));
+        let pairs = Arc::new(HaPairsPort::new(control.clone(), session.clone(), config.ha_pairs));
         let sampler_intake = Intake::new(
             Arc::new(ReservingWriter {
                 writer: writer.clone(),

@@ -133,7 +133,7 @@ impl IngesterRole {
         let chunks_dir = data.chunks_dir()?;
         let metrics = IngesterMetrics::new(context.metrics());
         let shards = Arc::new(HostedShards::new(config.build_reserve_bytes));
-        let pushes = PushReceivers::new(&config, context, &control, session.clone(), writer, shards.clone());
+        let pushes = PushReceivers::new(&config, context, &control, session.clone(), writer);
         let series_use = SeriesUse::new(shards.clone(), metrics.limits.clone());
         let reads = ReadAdmission { node, shards: shards.clone(), addresses: addresses.clone() };
         let store = Arc::new(StoreService::new(reads, config.engine.clone(), series_use.clone()));

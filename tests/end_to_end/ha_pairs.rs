@@ -86,7 +86,7 @@ async fn a_standby_that_retries_all_through_a_recovery_does_not_fill_the_same_ti
 }
 
 #[tokio::test]
-async fn labels_of_a_reload_tell_apart_senders_whose_exporters_name_one_cluster() {
+async fn pairs_whose_exporters_name_one_cluster_keep_their_series_and_a_reload_names_other_labels() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("norn.yml");
     fs::write(&file, "{}\n").expect("a file");
@@ -105,7 +105,7 @@ async fn labels_of_a_reload_tell_apart_senders_whose_exporters_name_one_cluster(
         let found = api.instant(&format!("sort({name})"), Some(at_ms)).await.expect("an answer");
         found.iter().map(|(labels, value)| format!("{} {} {value}", labels.len(), labels["site"])).collect()
     };
-    assert_eq!(stored("before", "__replica__").await, ["3 eu 1"]);
+    assert_eq!(stored("before", "__replica__").await, ["3 eu 1", "3 us 3"]);
     for (section, error) in [
         ("{pair_labels: []}", "pair_labels: 0 labels, expected 1 to 4"),
         ("{pair_labels: [site], replica_label: site}", "is given twice"),
@@ -124,4 +124,45 @@ async fn labels_of_a_reload_tell_apart_senders_whose_exporters_name_one_cluster(
         if names == ["eu", "pg-main", "us"] { Ok(()) } else { Err(data.to_string()) }
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_sender_of_each_series_is_kept_at_any_ingester_and_through_a_leaders_death() {
+    const ROUNDS: i64 = 8;
+    let dir = tempfile::tempdir().expect("a directory");
+    let config =
+        format!("{NO_SCRAPES}\nnorn: {{push_relabel_configs: [{{action: labeldrop, regex: pod}}]}}\n");
+    fs::write(dir.path().join("norn.yml"), config).expect("a file");
+    let mut cluster = LocalCluster::start(dir.path(), &["--config.file=norn.yml".to_owned()]).await;
+    let start_ms = now_ms() - ROUNDS * 15_000;
+    let mut names = vec!["ingester-0", "ingester-1", "ingester-2"];
+    for round in 0..ROUNDS {
+        if round == ROUNDS / 2 {
+            let leader = cluster.leader("ingester-0").await;
+            cluster.kill(&leader).await;
+            names.retain(|name| *name != leader);
+        }
+        for (number, replica) in (0..).zip(["eu-0", "eu-1", "us-0", "us-1"]) {
+            let writer = cluster.remote(names[number as usize % names.len()]);
+            let sample = vec![(start_ms + round * 15_000 + number * 3000, number as f64)];
+            let labels = [("__replica__", replica), ("cluster", "pg-main"), ("site", &replica[..2])];
+            let paired = [series("pg_up", &labels, sample.clone())];
+            until("an acknowledgement", async || writer.write(&paired).await).await;
+            if number < 2 {
+                let merged = [series("merged", &[("pod", replica)], sample)];
+                let answer = until("an answer that is final", async || match writer.write(&merged).await {
+                    Err(text) if !text.starts_with("400") => Err(text),
+                    answer => Ok(answer),
+                });
+                let is_refused =
+                    answer.await.is_err_and(|text| text.contains("turns this and another series into one"));
+                assert_eq!(is_refused, number == 1 && round > 0, "{replica} in round {round}");
+            }
+        }
+    }
+    let found = until("an answer", async || cluster.api().raw("pg_up[1h]", now_ms()).await).await;
+    let mut senders: Vec<Vec<f64>> =
+        found.iter().map(|(_, samples)| samples.iter().map(|(_, value)| *value).collect()).collect();
+    senders.sort_by(|one, other| one[0].total_cmp(&other[0]));
+    assert_eq!(senders, [[0.0; ROUNDS as usize], [2.0; ROUNDS as usize]]);
 }

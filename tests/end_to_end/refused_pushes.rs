@@ -137,7 +137,10 @@ async fn each_series_is_judged_by_its_own_ha_pair() {
     let found = norn.api().raw("up[1m]", at_ms + 1000).await.expect("an answer");
     let mut instances: Vec<&str> = found.iter().map(|(labels, _)| labels["instance"].as_str()).collect();
     instances.sort_unstable();
-    assert_eq!(instances, ["first", "first-again", "no-pair", "second-resource", "second-shard"]);
+    // A standby's series is stored too if no other replica sends it.
+    let expected =
+        ["first", "first-again", "no-pair", "second-resource", "second-shard", "standby", "standby-of-shard"];
+    assert_eq!(instances, expected);
 
     for (replica, value) in [("a", 1.0), ("b", 2.0)] {
         let body = orders(2, &[("cluster", "us"), ("__replica__", replica)], value);

@@ -8,7 +8,7 @@
 //! It has blocks, one of them merged, a head and its log, a delete, native histograms and a pushed group. From release 0.2.0 on the cluster level
 //! is raised first, and series are limited, so that everything new is in it. From level 4 on it also has an HA pair, a delta, a late
 //! sample, a delete that can be undone, retention rules and usage. From level 5 on it has the strict rules, a second worker's delta, a skipped marker,
-//! a blocked query, a reservation, a tenant's metadata and exemplar, the border of an external label, and a downsampled sample on an interval's border.
+//! a blocked query, a reservation, a tenant's metadata and exemplar, the border of an external label (up to level 10), and a downsampled sample on an interval's border.
 //! From level 6 on it has a scraper's report of its jobs, the progress of a recording rule, and the wanted number of replicas.
 //! A second directory then has a log that removes deleted series from full heads.
 //! From level 7 on, the limits in the first one exempt ended series. From level 8 on, its progress says whether the ruler went on.
@@ -21,6 +21,7 @@ mod counted_urls;
 mod delta_origins;
 mod held_alert;
 mod marks;
+mod senders;
 mod skipped_spans;
 mod start_zeros;
 mod summaries;
@@ -229,32 +230,6 @@ async fn downsample_a_border(norn: &NornProcess) -> Value {
     ask(&api, ON_BORDER_QUERY).await.expect("an answer")
 }
 
-/// Adds an external label, and takes it back until it has become a former one.
-async fn leave_a_former_label(norn: &NornProcess, dir: &Path) {
-    let path = dir.join("still.yml");
-    let before = fs::read_to_string(&path).expect("a file");
-    let reload = async |config: &str, site: bool| {
-        fs::write(&path, config).expect("a file");
-        norn.signal("HUP");
-        until("the labels of the file", async || {
-            let displayed = norn.api().data("/api/v1/status/config", &[]).await?;
-            if displayed["yaml"].to_string().contains("site") == site {
-                Ok(())
-            } else {
-                Err(displayed.to_string())
-            }
-        })
-        .await;
-    };
-    reload(&before.replace("cluster: stored", "cluster: stored, site: a"), true).await;
-    let border_ms = crate::harness::now_ms() + 7000;
-    until("its border", async || {
-        (crate::harness::now_ms() > border_ms).then_some(()).ok_or_else(String::new)
-    })
-    .await;
-    reload(&before, false).await;
-}
-
 /// Returns the configuration, with the keys that a release knows.
 fn section_of(release: &str) -> String {
     let limits = "limits: {label: kind, series: 1000, series_total: 5000}";
@@ -315,7 +290,6 @@ async fn stores_a_directory() {
     let mut responses = json!({});
     if level >= 5 {
         responses[ON_BORDER_QUERY] = downsample_a_border(&norn).await;
-        leave_a_former_label(&norn, dir.path()).await;
     }
     if level >= 4 {
         let late = series("late", &[], vec![(START_MS + 1, 1.0)]);

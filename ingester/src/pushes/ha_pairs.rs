@@ -4,21 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use cluster::{ControlCommand, ControlResponse, ElectedReplica, HaReport};
+use cluster::{ClusterLevel, ControlCommand, ControlResponse, ElectedReplica, HaReport};
 use config::norn::HaPairLabels;
 use consensus::RaftGroup;
 use intake::{HaSender, HaVerdict};
-use model::{ErrorKind, LabelSet, TimeRange, TimestampMs};
+use model::{ErrorKind, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use session::{ClusterSession, KnownSession, SessionError, WhenKnown};
-use storage::{SeriesLabels, StorageError};
+use storage::StorageError;
 
 use super::now_ms;
-use super::standbys::Standbys;
-use crate::shard::HostedShards;
-
-/// Older samples of a standby are not checked: their series may have left the heads.
-const CHECKED_AGE_MS_MAX: i64 = 300_000;
 
 /// Implements the interface by which the push intake elects replicas.
 pub(super) struct HaPairsPort {
@@ -30,30 +25,21 @@ pub(super) struct HaPairsPort {
 /// The elections as this ingester knows them.
 struct PairElections {
     session: KnownSession,
-    shards: Arc<HostedShards>,
     /// Held during a proposal, since a sender has many requests in flight.
     asking: tokio::sync::Mutex<()>,
     /// The latest responses, which the local control state may not have yet.
     responses: Mutex<BTreeMap<String, ElectedReplica>>,
     /// What elected replicas stored while the control group did not answer, by pair.
     unrecorded: Mutex<BTreeMap<String, HaReport>>,
-    standbys: Mutex<Standbys>,
 }
 
 impl HaPairsPort {
-    pub(super) fn new(
-        control: RaftGroup,
-        session: Arc<ClusterSession>,
-        shards: Arc<HostedShards>,
-        labels: HaPairLabels,
-    ) -> Self {
+    pub(super) fn new(control: RaftGroup, session: Arc<ClusterSession>, labels: HaPairLabels) -> Self {
         let elections = WhenKnown::new(session, |session| PairElections {
             session,
-            shards,
             asking: tokio::sync::Mutex::default(),
             responses: Mutex::default(),
             unrecorded: Mutex::default(),
-            standbys: Mutex::default(),
         });
         Self { control, labels: ArcSwap::from_pointee(labels), elections }
     }
@@ -143,16 +129,6 @@ impl PairElections {
         }
         unrecorded.insert(pair.to_owned(), all);
     }
-
-    /// Returns whether a series is in a head, in its canonical form or as sent; `None` if its shard is not here.
-    fn is_stored(&self, series: &LabelSet) -> Option<bool> {
-        let state = self.session.state();
-        let canonical = session::external_labels(&state).canonical(series);
-        let has = |labels: &LabelSet| {
-            Some(self.shards.get(state.shard_map.shard_of(labels)?)?.head().has_series(labels))
-        };
-        Some(has(&canonical)? | has(series)?)
-    }
 }
 
 /// Orders the states of one pair.
@@ -166,12 +142,16 @@ impl intake::HaPairs for HaPairsPort {
         self.labels.load_full()
     }
 
+    fn shards_decide(&self) -> bool {
+        let elections = self.elections.try_get();
+        elections.is_ok_and(|elections| elections.session.state().level >= ClusterLevel::SAMPLE_SENDERS)
+    }
+
     async fn hear(
         &self,
         caller: &access::Caller,
         sender: HaSender<'_>,
         times: TimeRange,
-        example: &SeriesLabels,
     ) -> Result<HaVerdict, StorageError> {
         let elections = self.elections.try_get()?;
         let HaSender { pair, replica } = sender;
@@ -195,22 +175,6 @@ impl intake::HaPairs for HaPairsPort {
         let report =
             HaReport { replica: replica.to_owned(), at_ms, oldest_ms: times.start, newest_ms: times.end };
         let state = elections.elect(&pair, &report).await?;
-        let stored = state.times_of(replica);
-        let mut unmatched = None;
-        if state.replica != replica
-            && !stored.touches(&times)
-            && at_ms.ms_since(times.start) <= CHECKED_AGE_MS_MAX
-        {
-            let dropped = || Some(example.decode().ok()?.without(&[self.labels.load().replica.as_str()]));
-            unmatched = elections
-                .standbys
-                .lock()
-                .note((&pair, replica), at_ms, dropped, |series| elections.is_stored(series));
-        }
-        Ok(HaVerdict {
-            elected: state.replica,
-            stored,
-            unmatched: unmatched.as_ref().map(LabelSet::to_string),
-        })
+        Ok(HaVerdict { stored: state.times_of(replica), elected: state.replica })
     }
 }

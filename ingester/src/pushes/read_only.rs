@@ -12,7 +12,7 @@ use intake::{HaPairs, HaSender, HaVerdict, PushedGroups};
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
 use model::{ErrorKind, TimeRange};
 use session::LossLog;
-use storage::{AppendOutcome, Appender, SeriesLabels, StorageError, WriteRequest};
+use storage::{AppendOutcome, Appender, StorageError, WriteRequest};
 use tracing::warn;
 
 const REFUSAL: &str = "this cluster has a read-only bucket (--storage.read-only-bucket) and accepts no pushes: \
@@ -53,12 +53,15 @@ impl HaPairs for ReadOnlyPorts {
         Arc::default()
     }
 
+    fn shards_decide(&self) -> bool {
+        true
+    }
+
     async fn hear(
         &self,
         _: &access::Caller,
         _: HaSender<'_>,
         _: TimeRange,
-        _: &SeriesLabels,
     ) -> Result<HaVerdict, StorageError> {
         Err(self.refusal())
     }

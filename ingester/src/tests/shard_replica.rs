@@ -42,6 +42,9 @@ pub(super) fn hash_shard(shared: &SharedState, hashes: &mut PartHashes) {
     if let Some(recent_deltas) = head.strict_state() {
         hashes.add("deltas", written(|out| recent_deltas.write(out)));
     }
+    if head.has_senders() {
+        hashes.add("senders", written(|out| head.write_senders(out)));
+    }
     if let Some(sealed) = *shared.sealed.borrow() {
         let window = (sealed.range.start.0, sealed.range.end.0, sealed.cut_index, sealed.cut_at_ms.0);
         hashes.add("sealed", format!("{window:?}"));

@@ -4,10 +4,11 @@ use bytes::Bytes;
 use model::varint::{push_bytes, push_signed, push_unsigned};
 use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, SeriesRef, TimestampMs};
 
+use crate::SampleSender;
 use crate::reader::{
     RUN_DECLARED, RUN_REF, TIMES_EACH, TIMES_EQUAL, VERSION, VERSION_EXEMPLARS, VERSION_RESERVATION,
-    VERSION_WIDE, WIDE_DELTA, WIDE_FROM_ZERO, WIDE_HISTOGRAM, WIDE_MOVABLE, WIDE_ORIGIN, WIDE_START,
-    metric_type_code,
+    VERSION_WIDE, WIDE_DELTA, WIDE_FROM_ZERO, WIDE_HISTOGRAM, WIDE_MOVABLE, WIDE_ORIGIN, WIDE_PREVIOUS_TOTAL,
+    WIDE_SENDER, WIDE_START, metric_type_code,
 };
 use crate::{DeltaOrigin, WideSample};
 
@@ -35,6 +36,8 @@ pub struct BatchBuilder {
     /// The position after the last sample in `wide`.
     wide_end: usize,
     last_start_ms: TimestampMs,
+    /// For the next entry of `wide`.
+    sender: SampleSender,
     exemplars: Vec<u8>,
     /// The series of the exemplar pushed last.
     exemplar_series: Option<LabelSet>,
@@ -97,6 +100,12 @@ impl BatchBuilder {
         self.push(RUN_DECLARED, delta, time_ms, value);
     }
 
+    /// Sets the sender that the next call of [`BatchBuilder::widen_last`] or its like gives the last sample.
+    pub fn with_sender(&mut self, sender: SampleSender) -> &mut Self {
+        self.sender = sender;
+        self
+    }
+
     /// Adds a histogram (the float value then has no meaning), a start timestamp (ms, 0 for unknown), or both,
     /// to the last sample. At most once per sample.
     ///
@@ -131,7 +140,7 @@ impl BatchBuilder {
     pub(crate) fn widen_last_like(&mut self, wide: &WideSample) {
         let flags =
             if wide.is_delta { WIDE_DELTA } else { 0 } | if wide.is_from_zero { WIDE_FROM_ZERO } else { 0 };
-        self.widen(flags, wide.start_ms, wide.origin, wide.histogram.as_deref());
+        self.with_sender(wide.sender).widen(flags, wide.start_ms, wide.origin, wide.histogram.as_deref());
     }
 
     fn widen(
@@ -141,7 +150,10 @@ impl BatchBuilder {
         origin: Option<DeltaOrigin>,
         histogram: Option<&FloatHistogram>,
     ) {
+        let sender = std::mem::take(&mut self.sender);
         let form = flags
+            | if sender == SampleSender::default() { 0 } else { WIDE_SENDER }
+            | if origin.is_some_and(|origin| origin.repeats_total) { WIDE_PREVIOUS_TOTAL } else { 0 }
             | if origin.is_some() { WIDE_ORIGIN } else { 0 }
             | if origin.is_some_and(|origin| origin.is_movable) { WIDE_MOVABLE } else { 0 }
             | if start_ms == TimestampMs::ZERO { 0 } else { WIDE_START }
@@ -159,6 +171,9 @@ impl BatchBuilder {
         }
         if let Some(origin) = origin {
             self.wide.extend_from_slice(&origin.hash.to_le_bytes());
+        }
+        if form & WIDE_SENDER != 0 {
+            sender.write(&mut self.wide);
         }
         if let Some(histogram) = histogram {
             histogram.write_to(&mut self.wide);

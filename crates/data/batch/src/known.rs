@@ -71,7 +71,7 @@ mod tests {
             if name == "b" {
                 builder.widen_last_as_delta(
                     TimestampMs(3),
-                    Some(crate::DeltaOrigin { hash: 7, is_movable: true }),
+                    Some(crate::DeltaOrigin { hash: 7, is_movable: true, repeats_total: false }),
                     None,
                 );
                 builder.push_ref(SeriesRef(1), TimestampMs(6), 7.0);

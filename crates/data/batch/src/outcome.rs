@@ -33,6 +33,8 @@ pub enum RefusalKind {
     HeadsFull,
     /// The series had a sample at that time, which was deleted.
     Deleted,
+    /// Relabeling has made its series equal to another, which is still sent.
+    OtherSource,
 }
 
 /// The stored sample that a refused one conflicts with.
@@ -61,7 +63,7 @@ const EXISTING_FLOAT: u8 = 1;
 const EXISTING_HISTOGRAM: u8 = 2;
 
 /// Codes in the bytes, from 1; 0 stands for none.
-const REFUSALS: [RefusalKind; 9] = [
+const REFUSALS: [RefusalKind; 10] = [
     RefusalKind::Conflicting,
     RefusalKind::OutOfOrder,
     RefusalKind::TooOld,
@@ -71,6 +73,7 @@ const REFUSALS: [RefusalKind; 9] = [
     RefusalKind::OverTotal,
     RefusalKind::HeadsFull,
     RefusalKind::Deleted,
+    RefusalKind::OtherSource,
 ];
 
 /// The outcome of each sample of a batch. The counts and `unknown_samples` together are all samples.
@@ -78,13 +81,13 @@ const REFUSALS: [RefusalKind; 9] = [
 pub struct BatchOutcome {
     /// New samples that were stored.
     pub accepted: u64,
-    /// Already there with the same bits: success.
+    /// Already there with the same bits, or from the other replica of an HA pair: success.
     pub duplicate: u64,
     /// Staleness markers that were not stored because their series continues: success.
     pub skipped_markers: u64,
     /// How many of the duplicates are deltas with an origin.
     pub repeated_deltas: u64,
-    /// Refused as [`RefusalKind::Conflicting`].
+    /// Refused as [`RefusalKind::Conflicting`] or [`RefusalKind::OtherSource`].
     pub conflicting: u64,
     /// Refused as [`RefusalKind::OutOfOrder`] or [`RefusalKind::Deleted`].
     pub out_of_order: u64,
@@ -122,7 +125,7 @@ impl BatchOutcome {
     /// Counts a refused sample at a position of the batch; the first one of each kind is remembered.
     pub fn refuse(&mut self, position: u32, kind: RefusalKind) {
         *match kind {
-            RefusalKind::Conflicting => &mut self.conflicting,
+            RefusalKind::Conflicting | RefusalKind::OtherSource => &mut self.conflicting,
             RefusalKind::OutOfOrder | RefusalKind::Deleted => &mut self.out_of_order,
             RefusalKind::TooOld => &mut self.too_old,
             RefusalKind::TooNew => &mut self.too_new,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use model::varint::ByteCursor;
 use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, MetricType, SeriesRef, TimestampMs};
 
+use crate::SampleSender;
 use crate::{BatchError, BatchOutcome};
 
 /// The largest batch that is read: far above what writers gather (about 1 MiB), and what bounds a reader's memory.
@@ -24,6 +25,8 @@ pub(crate) const WIDE_DELTA: u8 = 4;
 pub(crate) const WIDE_ORIGIN: u8 = 8;
 pub(crate) const WIDE_MOVABLE: u8 = 16;
 pub(crate) const WIDE_FROM_ZERO: u8 = 32;
+pub(crate) const WIDE_PREVIOUS_TOTAL: u8 = 64;
+pub(crate) const WIDE_SENDER: u8 = 128;
 pub(crate) const TIMES_EQUAL: u8 = 0;
 pub(crate) const TIMES_EACH: u8 = 1;
 pub(crate) const RUN_REF: u64 = 0;
@@ -88,6 +91,8 @@ pub struct WideSample {
     pub origin: Option<DeltaOrigin>,
     /// Whether the series gets a zero at `start_ms`, if that is after all its samples. Never for a delta.
     pub is_from_zero: bool,
+    /// Who sent it, where several may write its series. Level 11.
+    pub sender: SampleSender,
 }
 
 /// What a writer knows of a delta beyond its series, interval and amount. A shard applies the rules of level 9 to a delta that has it.
@@ -97,6 +102,8 @@ pub struct DeltaOrigin {
     pub hash: u64,
     /// Whether the delta may be added at a later time if its window is closed: the shard has had its total since, and still has it.
     pub is_movable: bool,
+    /// Whether the total is repeated just before the delta raises it. Level 11.
+    pub repeats_total: bool,
 }
 
 /// An exemplar with the labels of its series.
@@ -296,7 +303,13 @@ fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSampl
             start_ms = last_start_ms;
         }
         let hash = (form & WIDE_ORIGIN != 0).then(|| column.word()).transpose()?;
-        let origin = hash.map(|hash| DeltaOrigin { hash, is_movable: form & WIDE_MOVABLE != 0 });
+        let origin = hash.map(|hash| DeltaOrigin {
+            hash,
+            is_movable: form & WIDE_MOVABLE != 0,
+            repeats_total: form & WIDE_PREVIOUS_TOTAL != 0,
+        });
+        let sender =
+            if form & WIDE_SENDER == 0 { SampleSender::default() } else { SampleSender::read(&mut column)? };
         let histogram = if form & WIDE_HISTOGRAM == 0 {
             None
         } else {
@@ -309,16 +322,17 @@ fn read_wide(mut column: ByteCursor<'_>, samples: usize) -> Result<Vec<WideSampl
             is_delta: form & WIDE_DELTA != 0,
             origin,
             is_from_zero: form & WIDE_FROM_ZERO != 0,
+            sender,
         });
     }
     Ok(wide)
 }
 
-/// Returns whether a builder writes this form. Only a delta has an origin, and only one with an origin is movable.
+/// Returns whether a builder writes this form. Only a delta has an origin, and only one with an origin has further flags.
 fn is_known_form(form: u8) -> bool {
-    let kinds =
-        [0, WIDE_FROM_ZERO, WIDE_DELTA, WIDE_DELTA | WIDE_ORIGIN, WIDE_DELTA | WIDE_ORIGIN | WIDE_MOVABLE];
-    form != 0 && kinds.contains(&(form & !(WIDE_START | WIDE_HISTOGRAM)))
+    let kind = form & !(WIDE_START | WIDE_HISTOGRAM | WIDE_SENDER);
+    let has_origin = kind & !(WIDE_MOVABLE | WIDE_PREVIOUS_TOTAL) == WIDE_DELTA | WIDE_ORIGIN;
+    form != 0 && (has_origin || [0, WIDE_FROM_ZERO, WIDE_DELTA].contains(&kind))
 }
 
 fn read_rows(

@@ -20,6 +20,8 @@ pub struct ScreenedBatch {
     refusals: Vec<(u32, RefusalKind)>,
     /// The exemplars of refused series.
     dropped_exemplars: u64,
+    /// How many samples were left out as duplicates.
+    duplicates: u64,
 }
 
 impl ScreenedBatch {
@@ -33,8 +35,23 @@ impl ScreenedBatch {
         series_refusals: &[Option<RefusalKind>],
         refuse_wide: impl Fn(&WideSample) -> Option<RefusalKind>,
     ) -> (Bytes, Self) {
-        let mut builder = BatchBuilder::with_capacity(batch.samples().len());
-        let mut screened = Self::default();
+        Self::take_out(batch, series_refusals, refuse_wide, &[])
+    }
+
+    /// Returns the batch without the samples at some ascending positions, which count as duplicates.
+    pub fn without_duplicates(batch: &AppendBatch, positions: &[u32]) -> (Bytes, Self) {
+        Self::take_out(batch, &vec![None; batch.declared().len()], |_| None, positions)
+    }
+
+    fn take_out(
+        batch: &AppendBatch,
+        series_refusals: &[Option<RefusalKind>],
+        refuse_wide: impl Fn(&WideSample) -> Option<RefusalKind>,
+        duplicates: &[u32],
+    ) -> (Bytes, Self) {
+        let mut builder = BatchBuilder::with_capacity(batch.samples().len() - duplicates.len());
+        let mut screened = Self { duplicates: duplicates.len() as u64, ..Self::default() };
+        let mut duplicates = duplicates.iter().peekable();
         let mut refused_series = HashSet::<&LabelSet>::new();
         for (index, labels) in batch.declared().iter().enumerate() {
             let refusal = series_refusals[index];
@@ -47,6 +64,9 @@ impl ScreenedBatch {
         let mut wide = batch.wide().iter().peekable();
         for (position, sample) in (0..).zip(batch.samples()) {
             let wide = wide.next_if(|wide| wide.position == position);
+            if duplicates.next_if_eq(&&position).is_some() {
+                continue;
+            }
             let refusal = match sample.series {
                 SeriesSlot::Declared(index) => series_refusals[index as usize],
                 SeriesSlot::Ref(_) => None,
@@ -89,6 +109,7 @@ impl ScreenedBatch {
     pub fn restore(&self, outcome: &mut BatchOutcome) {
         let refs = std::mem::take(&mut outcome.declared_refs);
         outcome.declared_refs = self.indexes.iter().map(|index| *refs.get((*index)? as usize)?).collect();
+        outcome.duplicate += self.duplicates;
         outcome.dropped_exemplars += self.dropped_exemplars;
         let refusals = outcome.first_refusal.iter_mut().chain(&mut outcome.further_refusals);
         for position in outcome.unknown_samples.iter_mut().chain(refusals.map(|(position, _)| position)) {
@@ -132,7 +153,7 @@ mod tests {
         builder.push_ref(SeriesRef(2), TIME, 2.0);
         builder.widen_last_as_delta(
             TimestampMs(3),
-            Some(crate::DeltaOrigin { hash: 7, is_movable: true }),
+            Some(crate::DeltaOrigin { hash: 7, is_movable: true, repeats_total: false }),
             None,
         );
         let batch = AppendBatch::decode(&builder.finish()).unwrap();

@@ -6,6 +6,7 @@ use model::histogram::HistogramSpan;
 use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, MetricType, SeriesRef, TimestampMs};
 use proptest::prelude::*;
 
+use crate::SampleSender;
 use crate::{
     AppendBatch, BatchBuilder, BatchError, BatchExemplar, BatchOutcome, BatchSample, DeltaOrigin,
     ExistingSample, RefusalKind, SeriesSlot, WideSample,
@@ -79,7 +80,19 @@ fn wide(samples: usize) -> impl Strategy<Value = Vec<WideSample>> {
         let wide = some.map(|(position, (start_ms, histogram, is_delta, origin))| WideSample {
             is_delta,
             is_from_zero: !is_delta && origin.is_some(),
-            origin: origin.filter(|_| is_delta).map(|(hash, is_movable)| DeltaOrigin { hash, is_movable }),
+            origin: origin.filter(|_| is_delta).map(|(hash, is_movable)| DeltaOrigin {
+                hash,
+                is_movable,
+                repeats_total: hash % 2 == 0,
+            }),
+            sender: origin.filter(|(hash, _)| hash % 3 == 0).map_or_else(
+                SampleSender::default,
+                |(hash, is_standby)| SampleSender {
+                    replica: hash as u32,
+                    is_standby,
+                    relabeled_from: (hash >> 32) as u32,
+                },
+            ),
             position,
             start_ms: TimestampMs(start_ms),
             histogram: histogram.map(Arc::new),
@@ -279,6 +292,7 @@ fn golden_bytes() {
             is_delta: false,
             is_from_zero: false,
             origin: None,
+            sender: SampleSender::default(),
         },
         WideSample {
             position: 2,
@@ -287,6 +301,7 @@ fn golden_bytes() {
             is_delta: false,
             is_from_zero: false,
             origin: None,
+            sender: SampleSender::default(),
         },
     ];
     assert_eq!(
@@ -300,7 +315,8 @@ fn golden_bytes() {
     later.wide[0].is_delta = true;
     assert_eq!(hex(&later.encode()), cumulative.replace("0001e807", "0005e807"));
     for (is_movable, entry) in [(false, "000de8070807060504030201"), (true, "001de8070807060504030201")] {
-        later.wide[0].origin = Some(DeltaOrigin { hash: 0x0102_0304_0506_0708, is_movable });
+        later.wide[0].origin =
+            Some(DeltaOrigin { hash: 0x0102_0304_0506_0708, is_movable, repeats_total: false });
         let longer = cumulative.replace("02010103020423", "0201010302042b");
         assert_eq!(hex(&later.encode()), longer.replace("0001e807", entry));
     }

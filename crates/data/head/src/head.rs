@@ -266,13 +266,15 @@ impl Head {
         }
     }
 
-    /// Returns the memory use of its series, exemplars, metadata and recent deltas, without the free slots of removed series. Constant time.
+    /// Returns the memory use of its series, exemplars, metadata, recent deltas and senders, without the free slots of removed series. Constant time.
     pub fn held_bytes(&self) -> u64 {
         let state = self.state.read();
         let series = state.slots.series_bytes(state.index.all().len());
         let chunks = state.chunk_bytes + state.store.spool.memory_bytes() + state.tombstones.size_bytes();
-        let extras =
-            state.exemplars.size_bytes() + state.metadata.size_bytes() + state.recent_deltas.size_bytes();
+        let extras = state.exemplars.size_bytes()
+            + state.metadata.size_bytes()
+            + state.recent_deltas.size_bytes()
+            + state.senders.size_bytes();
         (series + chunks + extras + state.index.size_bytes()) as u64
     }
 

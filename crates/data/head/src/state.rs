@@ -24,6 +24,7 @@ use model::{LabelSet, SeriesRef, TimeRange, TimestampMs};
 pub(crate) use self::append::{AnySample, SampleVerdict};
 use crate::apply::handoff::HandoffSample;
 use crate::apply::journal::StoredSample;
+use crate::apply::senders::SeriesSenders;
 use crate::index::HeadIndex;
 use crate::limits::exempt::ExemptSeries;
 use crate::limits::{FULL_METADATA_BYTES_MAX, HeadLimits, OmittedSeries, SeriesOmission};
@@ -50,6 +51,7 @@ pub(crate) struct HeadState {
     pub(crate) is_strict: bool,
     /// Empty until the rules are strict. Shared with snapshots, and copied if it changes meanwhile.
     pub(crate) recent_deltas: Arc<RecentDeltas>,
+    pub(crate) senders: SeriesSenders,
     /// Samples of the batch being applied that belong in the late head.
     pub(crate) handoff: Vec<HandoffSample>,
     /// The samples that the current apply has stored, if its caller asked for them.
@@ -96,6 +98,7 @@ impl HeadState {
             late_window_ms: None,
             is_strict: false,
             recent_deltas: Arc::new(RecentDeltas::new(TimestampMs::MIN)),
+            senders: SeriesSenders::default(),
             handoff: Vec::new(),
             journal: None,
             slots: SeriesSlots::default(),

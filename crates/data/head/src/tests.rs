@@ -14,6 +14,7 @@ mod model;
 mod replicas;
 mod rules;
 mod selection_cache;
+mod senders;
 mod snapshots;
 mod strict;
 mod support;

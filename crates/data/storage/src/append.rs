@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, TimestampMs};
+use model::{Exemplar, FloatHistogram, LabelSet, MetricMetadata, TimeRange, TimeRanges, TimestampMs};
 
 use crate::{SeriesLabels, StorageError};
 
@@ -38,6 +38,29 @@ pub struct SeriesWrite {
     /// The exemplars, in time order. The outcome does not count them: they are a debugging aid, and no sample depends
     /// on them.
     pub exemplars: Vec<Exemplar>,
+    /// The replica of an HA pair that sent it, if the shard may have to choose between that and another.
+    pub replica: Option<Arc<PairReplica>>,
+    /// A hash of its labels before relabeling changed them; 0 if it did not.
+    pub relabeled_from: u32,
+}
+
+/// One replica of an HA pair.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PairReplica {
+    /// Of its name; never 0.
+    pub hash: u32,
+    /// The times for which it is elected.
+    pub elected: TimeRanges,
+}
+
+impl PairReplica {
+    /// For this long after its election, a replica may still continue series that it has taken over as a standby.
+    const SETTLING_MS: i64 = 60_000;
+
+    /// Returns whether it has long been elected for these times. Its samples then need not name it.
+    pub fn is_settled(&self, times: TimeRange) -> bool {
+        self.elected.covers(&TimeRange::new(times.start.saturating_sub(Self::SETTLING_MS), times.end))
+    }
 }
 
 impl SeriesWrite {
@@ -52,6 +75,8 @@ impl SeriesWrite {
             is_gauge: false,
             origins: Vec::new(),
             exemplars: Vec::new(),
+            replica: None,
+            relabeled_from: 0,
         }
     }
 }

@@ -17,8 +17,8 @@ mod samples;
 pub mod series_labels;
 
 pub use append::{
-    AppendOutcome, Appender, LIMIT_REFUSALS_MAX, LimitRefusal, SampleRefusal, SeriesWrite, WRITE_TICK,
-    WriteRequest, time_to_write_tick,
+    AppendOutcome, Appender, LIMIT_REFUSALS_MAX, LimitRefusal, PairReplica, SampleRefusal, SeriesWrite,
+    WRITE_TICK, WriteRequest, time_to_write_tick,
 };
 pub use changes::{DataChanges, DataMark, ShardMark};
 pub use error::StorageError;

@@ -3,7 +3,7 @@
 //! A handler reads a body, acquires a slot, decodes the body, and gives the samples to [`Intake::push`], which:
 //! 1. removes the series that the caller's tenant may not write (`ownership`);
 //! 2. relabels the rest (`relabeling`);
-//! 3. drops the series of the standby of an HA pair (`pairs`);
+//! 3. marks the samples of the standby of an HA pair (`pairs`);
 //! 4. checks the tenant's rate, and appends what is left.
 //!
 //! Nothing is buffered or retried here. The sender waits until the shards have committed its samples, and the `outcome` tells it
@@ -22,7 +22,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use access::{Caller, FollowedTenants};
-use config::{RelabelAction, RelabelRule};
+use config::RelabelRule;
 use model::{ErrorKind, ErrorReason, MetricMetadata, TimestampMs};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
@@ -31,9 +31,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use self::merges::SeriesSources;
 pub use self::outcome::{PushOutcome, PushVerdict};
 pub(crate) use self::outcome::{add_retry_after, respond_with};
-use self::pairs::{DroppedSeries, keep_elected};
+use self::pairs::{DroppedSeries, apply_elections};
 pub use self::pairs::{HaPairs, HaVerdict};
 pub use self::refusals::{PushRefusal, RefusalReason};
+use self::relabeling::MergeCheck;
 pub use self::senders::{HaPair, HaSender};
 
 /// How many requests are decoded and stored at once; more wait.
@@ -119,12 +120,6 @@ impl Intake {
         }
         *current = rules.into();
         *self.sources.lock() = SeriesSources::default();
-        if rules.iter().any(|rule| matches!(rule.action, RelabelAction::LabelDrop | RelabelAction::LabelKeep))
-        {
-            tracing::warn!(
-                "norn.push_relabel_configs removes labels: series that differ only in those are mixed if they reach different ingesters"
-            );
-        }
     }
 
     /// Waits until one more request may be decoded.
@@ -179,11 +174,10 @@ impl Intake {
             // Groups are sampled by one ingester, whatever labels they have.
             Protocol::Pushgateway => DroppedSeries::default(),
             Protocol::RemoteWrite1 | Protocol::RemoteWrite2 | Protocol::Otlp => {
-                keep_elected(&*self.pairs, caller, &mut request.series).await?
+                apply_elections(&*self.pairs, caller, &mut request.series).await?
             }
         };
-        let samples =
-            || request.series.iter().map(|one| (one.samples.len() + one.histograms.len()) as u64).sum();
+        let samples = || count_samples(&request.series) - ha_drops.passed_on;
         if let Some(message) = caller.exceeds_rate(samples) {
             // Not 429, on which Prometheus drops the samples.
             return Err(StorageError::new(ErrorKind::Unavailable, message));
@@ -191,17 +185,13 @@ impl Intake {
         if caller.tenant().is_some() {
             ownership::mark_owner(caller, &mut request);
         }
-        let mut outcome = match ha_drops.refusals.first() {
-            None => self.append(protocol, request).await?,
-            // The election has left nothing, as is usual for a standby, so no shard is called.
-            Some(refusal) if request.series.is_empty() => {
-                PushOutcome::from_verdict(PushVerdict::PassedOver(refusal.example.clone()))
-            }
-            Some(refusal) => {
-                let verdict = PushVerdict::PassedOver(format!("partly stored: {}", refusal.example));
-                PushOutcome { verdict, ..self.append(protocol, request).await? }
-            }
-        };
+        let has_elected = ha_drops.refusals.is_empty() || count_samples(&request.series) > ha_drops.passed_on;
+        // A request of which nothing is left calls no shard.
+        let mut outcome = self.append(protocol, request).await?;
+        if let Some(PushRefusal { example, .. }) = ha_drops.refusals.first() {
+            let text = if has_elected { format!("partly stored: {example}") } else { example.clone() };
+            outcome.verdict = PushVerdict::PassedOver(text);
+        }
         // These dropped samples count as written: they are no loss, and a sender treats a count of zero as a failure.
         for points in [&ha_drops.standby, &relabel_drops] {
             outcome.samples += points.samples;
@@ -228,8 +218,12 @@ impl Intake {
             return Ok(PointCounts::default());
         }
         let tenants = self.tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
-        let relabeled =
-            relabeling::apply(rules, tenants, Arc::clone(&self.sources), std::mem::take(series)).await?;
+        let merges = if self.pairs.shards_decide() {
+            MergeCheck::Shards { pairs: self.pairs.labels() }
+        } else {
+            MergeCheck::Here(Arc::clone(&self.sources))
+        };
+        let relabeled = relabeling::apply(rules, tenants, merges, std::mem::take(series)).await?;
         *series = relabeled.kept;
         left_out.extend(relabeled.refusals);
         Ok(relabeled.dropped)
@@ -276,6 +270,10 @@ impl Intake {
     }
 }
 
+fn count_samples(series: &[SeriesWrite]) -> u64 {
+    series.iter().map(|one| (one.samples.len() + one.histograms.len()) as u64).sum()
+}
+
 /// Returns how many samples the sender may regard as written. A retry after a change of leader finds its samples already there,
 /// so duplicates count.
 fn count_written(outcome: &AppendOutcome) -> u64 {
@@ -303,6 +301,8 @@ fn take_histograms(series: &mut Vec<SeriesWrite>) -> Vec<SeriesWrite> {
         taken.push(SeriesWrite {
             histograms: std::mem::take(&mut series.histograms),
             starts: series.starts.clone(),
+            replica: series.replica.clone(),
+            relabeled_from: series.relabeled_from,
             exemplars: if series.samples.is_empty() {
                 std::mem::take(&mut series.exemplars)
             } else {

@@ -9,7 +9,7 @@ use config::norn::HaPairLabels;
 use http::{Request, header};
 use model::pushed::{GroupLabels, OtherFamilies, PushedFamily, PushedGroup};
 use model::{ErrorKind, LabelSet, TimeRange, TimeRanges, TimestampMs};
-use storage::{AppendOutcome, Appender, SampleRefusal, SeriesLabels, StorageError, WriteRequest};
+use storage::{AppendOutcome, Appender, SampleRefusal, StorageError, WriteRequest};
 use tower::ServiceExt;
 
 use crate::{
@@ -43,12 +43,15 @@ impl HaPairs for OnlyA {
         Arc::default()
     }
 
+    fn shards_decide(&self) -> bool {
+        true
+    }
+
     async fn hear(
         &self,
         _: &access::Caller,
         sender: HaSender<'_>,
         _: TimeRange,
-        _: &SeriesLabels,
     ) -> Result<HaVerdict, StorageError> {
         if sender.pair.cluster() == "surplus" {
             return Err(StorageError::new(ErrorKind::Invalid, "too many pairs"));
@@ -57,7 +60,7 @@ impl HaPairs for OnlyA {
         if sender.replica == "a" {
             stored.insert(TimeRange::ALL);
         }
-        Ok(HaVerdict { elected: "a".to_owned(), stored, unmatched: None })
+        Ok(HaVerdict { elected: "a".to_owned(), stored })
     }
 }
 
@@ -306,12 +309,14 @@ async fn one_replica_of_a_pair_is_listened_to() {
     let (status, headers, text) = post(&kept, V2, body_of_replica("b")).await;
     assert_eq!((status, written(&headers)), (202, [Some("1"), Some("0"), Some("0")]));
     assert_eq!(text, "replicas did not match, rejecting sample: replica=b, elected=a\n");
-    assert!(kept.requests.lock().expect("no panic").is_empty());
+    let of_standby = kept.requests.lock().expect("no panic").remove(0).series.remove(0);
+    assert!(of_standby.replica.is_some_and(|replica| replica.elected.is_empty()));
     let (status, headers, _) = post(&kept, V2, body_of_replica("a")).await;
     assert_eq!((status, written(&headers)), (204, [Some("1"), Some("0"), Some("0")]));
     let requests = kept.requests.lock().expect("no panic");
     let labels = requests[0].series[0].labels.decode().unwrap();
     assert_eq!(labels, LabelSet::from_pairs([("__name__", "up"), ("cluster", "x")]));
+    assert_eq!(requests[0].series[0].replica, None);
 }
 
 #[tokio::test]

@@ -33,6 +33,7 @@ pub(crate) fn encode(
             }
         }
         let Some(wide) = &sample.wide else { continue };
+        builder.with_sender(wide.sender);
         if wide.is_delta {
             // The shard may add a sample just after the start, and must hold none from before its split.
             builder.widen_last_as_delta(

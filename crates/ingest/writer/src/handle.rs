@@ -256,6 +256,8 @@ pub struct WideValue {
     pub is_gauge: bool,
     /// Tells a delta from its retry; `None` for other samples.
     pub origin: Option<batch::DeltaOrigin>,
+    /// Who sent it, where several may write its series.
+    pub sender: batch::SampleSender,
 }
 
 impl HandleSample {

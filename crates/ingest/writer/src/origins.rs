@@ -4,14 +4,15 @@
 //! and form, and if the shard's log has seen every delta that could be the same one.
 
 use batch::DeltaOrigin;
-use cluster::ControlState;
+use cluster::{ClusterLevel, ControlState};
 use model::TimestampMs;
 
 use crate::forms::borders;
 use crate::handle::HandleSample;
 
-/// Gives each delta an origin that says whether it is movable.
+/// Gives each delta an origin that says whether it is movable, and by which rules it is stored.
 pub(crate) fn complete_origins(samples: &mut [HandleSample], state: &ControlState) {
+    let repeats_total = state.level >= ClusterLevel::PREVIOUS_TOTALS;
     let router = state.shard_map.router();
     for HandleSample { series, time_ms, wide, .. } in samples {
         let Some(wide) = wide.as_mut().filter(|wide| wide.is_delta) else { continue };
@@ -25,7 +26,7 @@ pub(crate) fn complete_origins(samples: &mut [HandleSample], state: &ControlStat
         let seed = state.recovery.as_ref().and_then(|recovery| recovery.shards.get(&shard?));
         let is_from_lost_log = seed.is_some_and(|seed| time_ms < seed.published_until_ms);
         let is_movable = !(changes_shard || changes_form || is_from_lost_log);
-        wide.origin = Some(DeltaOrigin { is_movable, ..wide.origin.unwrap_or_default() });
+        wide.origin = Some(DeltaOrigin { is_movable, repeats_total, ..wide.origin.unwrap_or_default() });
     }
 }
 
@@ -48,13 +49,17 @@ mod tests {
         state.settings = Some(Arc::new(ClusterSettings { earlier_labels, ..ClusterSettings::default() }));
         for (cluster, time_ms, is_movable) in [("us", 99, true), ("eu", 99, false), ("eu", 100, true)] {
             let series = SeriesHandle::new(LabelSet::from_pairs([("__name__", "m"), ("cluster", cluster)]));
-            let origin = Some(DeltaOrigin { hash: 7, is_movable: false });
+            let origin = Some(DeltaOrigin { hash: 7, is_movable: false, repeats_total: false });
             let wide = Some(Box::new(WideValue { is_delta: true, origin, ..WideValue::default() }));
             let mut samples =
                 [HandleSample { wide, ..HandleSample::float(series, TimestampMs(time_ms), 1.0) }];
             complete_origins(&mut samples, &state);
             let found = samples[0].wide.as_ref().and_then(|wide| wide.origin);
-            assert_eq!(found, Some(DeltaOrigin { hash: 7, is_movable }), "{cluster} at {time_ms}");
+            assert_eq!(
+                found,
+                Some(DeltaOrigin { hash: 7, is_movable, repeats_total: true }),
+                "{cluster} at {time_ms}"
+            );
         }
     }
 }

@@ -12,11 +12,11 @@
 
 use std::sync::Arc;
 
-use batch::DeltaOrigin;
+use batch::{DeltaOrigin, SampleSender};
 use cluster::ControlState;
-use model::{FloatHistogram, TimestampMs};
+use model::{FloatHistogram, TimeRange, TimestampMs};
 use parking_lot::Mutex;
-use storage::{AppendOutcome, InvalidLabels, SeriesLabels, SeriesWrite, WriteRequest};
+use storage::{AppendOutcome, InvalidLabels, PairReplica, SeriesLabels, SeriesWrite, WriteRequest};
 
 use crate::forms::{StoredForm, StoredForms};
 use crate::handle::{HandleExemplar, HandleSample, SeriesHandle, SeriesLocation, WideValue};
@@ -136,6 +136,9 @@ impl PushedSeriesLocations {
             if write.is_delta {
                 mark_deltas(&mut samples[first_sample..], &write.origins);
             }
+            if write.replica.is_some() || write.relabeled_from != 0 {
+                name_senders(&mut samples[first_sample..], write.replica.as_deref(), write.relabeled_from);
+            }
             for exemplar in write.exemplars {
                 exemplars.push(HandleExemplar { series: handle.clone(), exemplar });
             }
@@ -201,12 +204,30 @@ fn set_starts(samples: &mut [HandleSample], starts: &[(TimestampMs, TimestampMs)
     set_by_time(samples, starts, |wide, start_ms| wide.start_ms = start_ms);
 }
 
+/// Tells the shard who sent one series' samples, where it must know that.
+fn name_senders(samples: &mut [HandleSample], replica: Option<&PairReplica>, relabeled_from: u32) {
+    for sample in samples {
+        let time_ms = sample.time_ms;
+        let named = replica.filter(|replica| !replica.is_settled(TimeRange::new(time_ms, time_ms)));
+        let sender = SampleSender {
+            replica: named.map_or(0, |replica| replica.hash),
+            is_standby: named.is_some_and(|replica| !replica.elected.contains(time_ms)),
+            relabeled_from,
+        };
+        if sender != SampleSender::default() {
+            sample.wide.get_or_insert_default().sender = sender;
+        }
+    }
+}
+
 /// Marks one series' samples as deltas with the hashes of their origins.
 fn mark_deltas(samples: &mut [HandleSample], origins: &[(TimestampMs, u64)]) {
     for sample in samples.iter_mut() {
         sample.wide.get_or_insert_default().is_delta = true;
     }
-    set_by_time(samples, origins, |wide, hash| wide.origin = Some(DeltaOrigin { hash, is_movable: false }));
+    set_by_time(samples, origins, |wide, hash| {
+        wide.origin = Some(DeltaOrigin { hash, is_movable: false, repeats_total: false })
+    });
 }
 
 /// Gives one series' samples the entries of their times. Deltas of several workers can share a time, and are matched in order.

@@ -15,6 +15,7 @@ const TARGET_INFO_TEXT: &str = ": series target_info{";
 fn refusal_text(kind: RefusalKind, sample: &HandleSample, existing: Option<ExistingSample>) -> String {
     let text = match kind {
         RefusalKind::Conflicting => return conflict_text(sample, existing),
+        RefusalKind::OtherSource => "norn.push_relabel_configs turns this and another series into one",
         RefusalKind::OutOfOrder => OUT_OF_ORDER_TEXT,
         RefusalKind::TooOld => "too old sample",
         RefusalKind::TooNew => "out of bounds: timestamp is too far in the future",
@@ -46,7 +47,7 @@ fn conflict_text(sample: &HandleSample, existing: Option<ExistingSample>) -> Str
 /// Returns the count of an outcome to which a kind of refusal belongs.
 fn classify(kind: RefusalKind) -> SampleRefusal {
     match kind {
-        RefusalKind::Conflicting => SampleRefusal::Conflicting,
+        RefusalKind::Conflicting | RefusalKind::OtherSource => SampleRefusal::Conflicting,
         RefusalKind::OutOfOrder | RefusalKind::Deleted => SampleRefusal::OutOfOrder,
         RefusalKind::TooOld => SampleRefusal::TooOld,
         RefusalKind::TooNew => SampleRefusal::TooNew,

@@ -34,6 +34,8 @@ const SNAPSHOT_FORMAT_SKIPPED: u8 = 10;
 const SNAPSHOT_FORMAT_URLS: u8 = 11;
 /// The version of a snapshot in which a round has a mark.
 const SNAPSHOT_FORMAT_MARKS: u8 = 12;
+/// The version of a snapshot whose head knows senders of series.
+const SNAPSHOT_FORMAT_SENDERS: u8 = 13;
 /// The longest limits that a snapshot may hold; longer ones are damaged.
 const LIMITS_BYTES_MAX: u32 = 16 << 20;
 
@@ -42,9 +44,11 @@ impl ShardMachine {
     pub(super) fn begin_snapshot(&self, mut out: Box<dyn Write + Send>) -> io::Result<Box<dyn FrozenState>> {
         let limits = self.shared.limits.load().encode();
         let late = self.shared.late.borrow().clone();
-        let strict = self.shared.head.load().strict_state();
+        let head = self.shared.head.load_full();
+        let strict = head.strict_state();
         let positions = self.shared.positions.borrow();
         let format = match late.window_ms {
+            Some(_) if head.has_senders() => SNAPSHOT_FORMAT_SENDERS,
             Some(_) if positions.has_marks() => SNAPSHOT_FORMAT_MARKS,
             Some(_) if !positions.0.is_empty() => SNAPSHOT_FORMAT_URLS,
             Some(_) if strict.is_some() => SNAPSHOT_FORMAT_STRICT,
@@ -75,11 +79,14 @@ impl ShardMachine {
         if format >= SNAPSHOT_FORMAT_MARKS {
             positions.write_marks(&mut between)?;
         }
+        if format >= SNAPSHOT_FORMAT_SENDERS {
+            head.write_senders(&mut between)?;
+        }
         if format >= SNAPSHOT_FORMAT_LATE {
             late.write(&mut between)?;
         }
         let images = late.heads().map(|head| HeadImage::new(head, &self.chunks_dir)).collect();
-        Ok(Box::new(FrozenHeads::new(out, &self.shared.head.load_full(), between, images)))
+        Ok(Box::new(FrozenHeads::new(out, &head, between, images)))
     }
 
     /// Replaces the whole state.
@@ -91,7 +98,7 @@ impl ShardMachine {
         let mut header = [0; 34];
         input.read_exact(&mut header)?;
         let format = header[0];
-        if !(SNAPSHOT_FORMAT_FIRST..=SNAPSHOT_FORMAT_MARKS).contains(&format) || header[1] > 1 {
+        if !(SNAPSHOT_FORMAT_FIRST..=SNAPSHOT_FORMAT_SENDERS).contains(&format) || header[1] > 1 {
             let what =
                 format!("a shard snapshot of the unknown format {format}: start the release that wrote it");
             return Err(io::Error::other(ApplyError(what)));
@@ -135,6 +142,9 @@ impl ShardMachine {
         }
         if format >= SNAPSHOT_FORMAT_MARKS {
             positions.read_marks(input)?;
+        }
+        if format >= SNAPSHOT_FORMAT_SENDERS {
+            head.restore_senders(input)?;
         }
         let has_late = format >= SNAPSHOT_FORMAT_LATE;
         let late = has_late.then(|| LateHeads::read(input, |input| read_head(HeadConfig::LATE, input)));

@@ -213,7 +213,7 @@ fn a_stored_snapshot_of_version_4_is_read_and_unknown_versions_are_refused() {
     let mut restored = machine();
     restored.restore(&mut stored(4).as_slice(), &NoFiles).expect("as specified");
     assert!(snapshot(&mut restored) == written);
-    for version in [3, 13] {
+    for version in [3, 14] {
         let refusal = machine().restore(&mut stored(version).as_slice(), &NoFiles).expect_err("unknown");
         assert!(refusal.to_string().contains(&format!("unknown format {version}")), "{refusal}");
     }

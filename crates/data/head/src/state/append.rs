@@ -1,6 +1,6 @@
 //! The rules by which a sample enters a head, or is refused.
 
-use batch::{BatchOutcome, BatchSample, ExistingSample, RefusalKind, SeriesSlot, WideSample};
+use batch::{BatchOutcome, BatchSample, ExistingSample, RefusalKind, SampleSender, SeriesSlot, WideSample};
 use model::ids::hash_within_shard;
 use model::{DeltaMark, LabelSet, SampleValue, SeriesRef, TimeRange, TimestampMs};
 
@@ -9,6 +9,7 @@ use crate::HeadConfig;
 use crate::apply::deltas::IncomingDelta;
 use crate::apply::handoff::{HandoffSample, HandoffSeries};
 use crate::apply::journal::StoredSample;
+use crate::apply::senders::SentSample;
 use crate::limits::{HeadLimits, OmittedSeries, SeriesOmission};
 use crate::series::MemSeries;
 use crate::series::chunk_log::ChunkStore;
@@ -173,6 +174,15 @@ impl HeadState {
                 }
             },
         };
+        let sender = wide.map(|wide| wide.sender).unwrap_or_default();
+        if sender != SampleSender::default() || !self.senders.is_empty() {
+            let histogram = wide.and_then(|wide| wide.histogram.as_ref());
+            let is_marker = histogram.map_or(model::is_stale(sample.value), |histogram| histogram.is_stale());
+            let sent = SentSample { series, time_ms: sample.time_ms, sender, is_marker };
+            if let Some(verdict) = self.check_sender(stamp_ms, sent) {
+                return verdict.count(position, outcome);
+            }
+        }
         if wide.is_some_and(|wide| {
             wide.is_from_zero && self.add_start_zero(stamp_ms, series, sample.time_ms, wide)
         }) {
@@ -214,6 +224,10 @@ impl HeadState {
         let time_ms = sample.time_ms;
         let is_taken = self.is_in_late_window(stamp_ms, time_ms);
         match omission {
+            // Blocks may have the samples of the elected replica.
+            SeriesOmission::OnlyLate(..) if wide.is_some_and(|wide| wide.sender.is_standby) => {
+                outcome.duplicate += 1;
+            }
             SeriesOmission::Refused(kind) => outcome.refuse(position, *kind),
             SeriesOmission::OnlyLate(hash, labels) if is_taken => {
                 let series = HandoffSeries::OnlyLate(*hash, labels.clone());

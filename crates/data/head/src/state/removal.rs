@@ -110,6 +110,7 @@ impl HeadState {
             self.oldest_ms = self.oldest_ms.min(first_ms.unwrap_or(TimestampMs::MAX));
         }
         self.remove(&dead);
+        self.senders.retain(self.dropped_until_ms, |series| self.slots.by_ref(series).is_some());
         self.recount_exempt();
         self.shed_if_full();
     }

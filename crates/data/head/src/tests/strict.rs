@@ -3,7 +3,6 @@
 use batch::{AppendBatch, BatchBuilder, BatchOutcome, RefusalKind};
 use model::{LabelSet, Matcher, Samples, TimeRange, TimestampMs, stale_nan};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use crate::{Head, HeadConfig, SelectionCache, TimesFilter};
 
@@ -188,7 +187,7 @@ fn writers_learn_which_series_were_left_open() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(82), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
     fn deltas_of_many_workers_count_once_each(sent in prop::collection::vec((1..5_i64, 10..40_i64), 1..200)) {

@@ -1,20 +1,17 @@
-//! Finds pushed series that relabeling has made equal while both are still sent.
-//!
-//! Their samples would alternate in one series, and each fall of a counter would count as a reset. So the first of them keeps the stored series,
-//! and the others are refused until it falls silent. A series that only follows another, as a new pod follows an old one, loses nothing: refusals
-//! begin when the first one has written again after a rival.
+//! Finds pushed series that relabeling has made equal, while the cluster's level does not let the shards do that.
 //!
 //! Each process knows only the pushes that it received.
 
 use std::collections::HashMap;
 
+use batch::{SOURCE_SILENCE_MS_MAX as SILENCE_MS_MAX, SeriesSource};
 use model::{LabelSet, TimestampMs};
 use storage::SeriesWrite;
 
+use super::senders::hash_sender;
+
 /// How many relabeled series are watched, in about 13 MB. Further ones are not.
 const WATCHED_MAX: usize = 200_000;
-/// The longest time for which a silent series keeps its place: the default lookback.
-const SILENCE_MS_MAX: i64 = 300_000;
 /// How often silent series are forgotten while there is no room.
 const SWEEP_INTERVAL_MS: i64 = 60_000;
 
@@ -26,40 +23,6 @@ pub(super) struct SeriesSources {
     swept_ms: TimestampMs,
 }
 
-/// The sent series that writes a stored one.
-struct SeriesSource {
-    /// The hash of its labels as they were sent.
-    sent: u64,
-    newest_ms: TimestampMs,
-    /// For how long after its newest sample it keeps its place.
-    silence_ms: i64,
-    /// The time of the first sample of another series that became the same.
-    rival_ms: Option<TimestampMs>,
-}
-
-impl SeriesSource {
-    fn new(sent: u64, newest_ms: TimestampMs) -> Self {
-        Self { sent, newest_ms, silence_ms: SILENCE_MS_MAX, rival_ms: None }
-    }
-
-    fn admit(&mut self, sent: u64, time_ms: TimestampMs) -> bool {
-        let step_ms = time_ms.ms_since(self.newest_ms);
-        if sent == self.sent {
-            if step_ms > 0 {
-                // One sample may be missing, and the next one late.
-                self.silence_ms = step_ms.saturating_mul(3).min(SILENCE_MS_MAX);
-                self.newest_ms = time_ms;
-            }
-            return true;
-        }
-        if step_ms > self.silence_ms {
-            *self = Self::new(sent, time_ms);
-            return true;
-        }
-        self.newest_ms <= *self.rival_ms.get_or_insert(time_ms)
-    }
-}
-
 impl SeriesSources {
     /// Returns whether a write may be stored, whose labels were `sent` and are `stored` after relabeling.
     pub(super) fn admit(&mut self, sent: &LabelSet, stored: &LabelSet, write: &SeriesWrite) -> bool {
@@ -67,11 +30,11 @@ impl SeriesSources {
         let Some(time_ms) = newest_ms(write).filter(|_| !write.is_delta) else { return true };
         let key = stored.stable_hash();
         if let Some(source) = self.sources.get_mut(&key) {
-            return source.admit(sent.stable_hash(), time_ms);
+            return source.admit(hash_sender(sent), time_ms);
         }
         // Series that the rules leave alone take no room. They are still found as rivals.
         if sent != stored && self.make_room(TimestampMs::now()) {
-            self.sources.insert(key, SeriesSource::new(sent.stable_hash(), time_ms));
+            self.sources.insert(key, SeriesSource::new(hash_sender(sent), time_ms));
         }
         true
     }
@@ -143,7 +106,7 @@ mod tests {
         let mut sources = SeriesSources::default();
         sources
             .sources
-            .extend((0..WATCHED_MAX as u64).map(|key| (key, SeriesSource::new(key, TimestampMs(0)))));
+            .extend((0..WATCHED_MAX as u64).map(|key| (key, SeriesSource::new(key as u32, TimestampMs(0)))));
         assert!(!sources.make_room(TimestampMs(SILENCE_MS_MAX)));
         assert!(sources.make_room(TimestampMs(SILENCE_MS_MAX + SWEEP_INTERVAL_MS)));
     }

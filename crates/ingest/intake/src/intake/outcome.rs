@@ -38,7 +38,7 @@ pub enum PushVerdict {
     Stored,
     /// Some samples can never be stored, for this reason. The rest is stored.
     Refused(String),
-    /// Some or all samples are dropped, since another replica of their HA pair is stored for their time.
+    /// Another replica of their HA pair is elected for the time of some or all samples.
     PassedOver(String),
     /// The same push may succeed later. Some of it may be stored already, and sending that again is harmless.
     Later(String),
@@ -75,7 +75,9 @@ impl PushOutcome {
     /// Returns how many samples and histograms of this push are stored, or were already.
     pub fn stored(&self) -> u64 {
         let standby = self.refusals.iter().filter(|refusal| refusal.reason == RefusalReason::HaStandby);
-        self.samples + self.histograms - self.dropped - standby.map(|refusal| refusal.samples).sum::<u64>()
+        // A shard may have refused samples of a standby.
+        (self.samples + self.histograms - self.dropped)
+            .saturating_sub(standby.map(|refusal| refusal.samples).sum())
     }
 
     /// Returns how many samples are lost.

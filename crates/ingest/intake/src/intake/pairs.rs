@@ -1,7 +1,7 @@
-//! HA pairs: keeps only the samples that the replica of a pair may store, and takes the replica's label out of their series.
+//! HA pairs: tells the shards which samples come from a standby, and takes the replica's label out of their series.
 //!
 //! Each series is judged by its own labels, since a relay mixes senders in one request, and each sample by its own time. Not
-//! here: the election. Reasons: `docs/design/ingestion.md#identifying-a-pair`, `docs/design/ingestion.md#failover-by-sample-time`.
+//! here: the election, and which samples of a standby a shard stores. Reasons: `docs/design/ingestion.md#identifying-a-pair`, `docs/design/ingestion.md#failover-by-sample-time`.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -11,10 +11,10 @@ use access::Caller;
 use async_trait::async_trait;
 use bytes::BytesMut;
 use config::norn::HaPairLabels;
-use model::{ErrorKind, TimeRange, TimeRanges, TimestampMs};
-use storage::{SeriesLabels, SeriesWrite, StorageError};
+use model::{ErrorKind, LabelSet, TimeRange, TimeRanges, TimestampMs};
+use storage::{PairReplica, SeriesLabels, SeriesWrite, StorageError};
 
-use super::senders::{HaSender, SenderResolver};
+use super::senders::{HaSender, SenderResolver, hash_sender};
 use super::{PointCounts, PushRefusal, RefusalReason};
 
 /// Maximum number of replicas in one request: each may cost an entry in the control group's log.
@@ -26,7 +26,11 @@ pub trait HaPairs: Send + Sync {
     /// Returns the names of the labels that are in force.
     fn labels(&self) -> Arc<HaPairLabels>;
 
-    /// Records that a replica sent samples within `times`, which is empty for exemplars alone. `example` is one of its series.
+    /// Returns whether the cluster's level lets shards decide among the senders of a series. Until then the intake drops all samples of a
+    /// standby, and finds merged series only among its own pushes.
+    fn shards_decide(&self) -> bool;
+
+    /// Records that a replica sent samples within `times`, which is empty for exemplars alone.
     ///
     /// # Errors
     /// Kind `Invalid` when there are too many pairs; `Unavailable` when the verdict cannot be known now.
@@ -35,7 +39,6 @@ pub trait HaPairs: Send + Sync {
         caller: &Caller,
         sender: HaSender<'_>,
         times: TimeRange,
-        example: &SeriesLabels,
     ) -> Result<HaVerdict, StorageError>;
 }
 
@@ -44,17 +47,17 @@ pub trait HaPairs: Send + Sync {
 pub struct HaVerdict {
     /// The pair's elected replica.
     pub elected: String,
-    /// The times for which this replica's samples are stored.
+    /// The times for which this replica is elected.
     pub stored: TimeRanges,
-    /// A series that this replica sent and the elected one does not, if a check has just shown that they differ.
-    pub unmatched: Option<String>,
 }
 
-/// The points that were taken out of a request.
+/// The points of a request that do not come from an elected replica.
 #[derive(Default)]
 pub(super) struct DroppedSeries {
-    /// The points that are duplicates.
+    /// The points that are duplicates, and were taken out.
     pub(super) standby: PointCounts,
+    /// How many of the remaining samples come from a standby.
+    pub(super) passed_on: u64,
     /// One for each reason.
     pub(super) refusals: Vec<PushRefusal>,
 }
@@ -71,7 +74,10 @@ impl DroppedSeries {
             self.refusals.len() - 1
         });
         self.refusals[index].samples += points.samples + points.histograms;
-        if decision.reason == RefusalReason::HaStandby {
+        if decision.replica.is_some() {
+            self.passed_on += points.samples + points.histograms;
+            self.standby.exemplars += points.exemplars;
+        } else if decision.reason == RefusalReason::HaStandby {
             self.standby.samples += points.samples;
             self.standby.histograms += points.histograms;
             self.standby.exemplars += points.exemplars;
@@ -83,7 +89,6 @@ impl DroppedSeries {
 struct SenderInRequest<'a> {
     sender: HaSender<'a>,
     times: TimeRange,
-    example: &'a SeriesLabels,
 }
 
 /// A series that comes from a pair.
@@ -100,56 +105,65 @@ struct PairedSeries {
 struct SenderDecision {
     stored: TimeRanges,
     is_elected: bool,
+    /// Set if the shards get all its samples, and must know whose they are.
+    replica: Option<Arc<PairReplica>>,
     reason: RefusalReason,
     message: String,
 }
 
 impl SenderDecision {
     fn over_limit(message: String) -> Self {
-        Self { stored: TimeRanges::default(), is_elected: false, reason: RefusalReason::HaPairLimit, message }
+        Self {
+            stored: TimeRanges::default(),
+            is_elected: false,
+            replica: None,
+            reason: RefusalReason::HaPairLimit,
+            message,
+        }
     }
 
-    fn from_verdict(
-        HaSender { pair, replica }: HaSender<'_>,
-        HaVerdict { elected, stored, unmatched }: HaVerdict,
-    ) -> Self {
-        let is_elected = elected == replica;
-        let reason = if unmatched.is_some() { RefusalReason::HaUnmatched } else { RefusalReason::HaStandby };
-        let message = match unmatched {
-            Some(series) => format!(
-                "replica {replica:?} of HA pair \"{pair}\" sends series that the elected {elected:?} does not, such as {series}, \
-                 and they are lost: tell the senders apart by a label in norn.ha_pairs.pair_labels"
-            ),
-            None if is_elected => {
-                format!("samples of replica={replica} are from a time when another was elected")
-            }
-            None => format!("replicas did not match, rejecting sample: replica={replica}, elected={elected}"),
+    fn from_verdict(found: &SenderInRequest<'_>, verdict: HaVerdict, shards_decide: bool) -> Self {
+        let HaVerdict { elected, stored } = verdict;
+        let name = found.sender.replica;
+        let is_elected = elected == name;
+        let message = if is_elected {
+            format!("samples of replica={name} are from a time when another was elected")
+        } else {
+            format!("replicas did not match, rejecting sample: replica={name}, elected={elected}")
         };
-        Self { stored, is_elected, reason, message }
+        let hash = hash_sender(&LabelSet::from_pairs([("replica", name)]));
+        let replica = Some(PairReplica { hash, elected: stored.clone() })
+            .filter(|replica| shards_decide && !replica.is_settled(found.times));
+        Self { stored, is_elected, replica: replica.map(Arc::new), reason: RefusalReason::HaStandby, message }
     }
 
-    /// Takes out the points that are not stored, and counts them.
+    /// Counts the points for whose times the replica is not elected, and takes out those that no shard is to get.
     fn apply(&self, series: &mut SeriesWrite) -> PointCounts {
-        let before = PointCounts::from_series(series);
-        series.samples.retain(|(time_ms, _)| self.stored.contains(*time_ms));
-        series.histograms.retain(|(time_ms, _)| self.stored.contains(*time_ms));
-        if !self.is_elected && series.samples.is_empty() && series.histograms.is_empty() {
+        let is_elected = |time_ms: &TimestampMs| self.stored.contains(*time_ms);
+        let all = PointCounts::from_series(series);
+        let mut others = PointCounts {
+            samples: series.samples.iter().filter(|(time_ms, _)| !is_elected(time_ms)).count() as u64,
+            histograms: series.histograms.iter().filter(|(time_ms, _)| !is_elected(time_ms)).count() as u64,
+            exemplars: 0,
+        };
+        if !self.is_elected && others.samples + others.histograms == all.samples + all.histograms {
+            others.exemplars = all.exemplars;
             series.exemplars.clear();
         }
-        let after = PointCounts::from_series(series);
-        PointCounts {
-            samples: before.samples - after.samples,
-            histograms: before.histograms - after.histograms,
-            exemplars: before.exemplars - after.exemplars,
+        series.replica.clone_from(&self.replica);
+        if self.replica.is_none() && !others.is_empty() {
+            series.samples.retain(|(time_ms, _)| is_elected(time_ms));
+            series.histograms.retain(|(time_ms, _)| is_elected(time_ms));
         }
+        others
     }
 }
 
-/// Removes the samples that another replica of their pair stores, and the replica's label from the remaining series.
+/// Says of each series for which times its replica is elected, and removes the replica's label.
 ///
 /// # Errors
 /// When the verdict on a pair cannot be known now.
-pub(super) async fn keep_elected(
+pub(super) async fn apply_elections(
     pairs: &dyn HaPairs,
     caller: &Caller,
     series: &mut Vec<SeriesWrite>,
@@ -201,8 +215,8 @@ async fn decide(
     caller: &Caller,
     found: SenderInRequest<'_>,
 ) -> Result<SenderDecision, StorageError> {
-    match pairs.hear(caller, found.sender, found.times, found.example).await {
-        Ok(verdict) => Ok(SenderDecision::from_verdict(found.sender, verdict)),
+    match pairs.hear(caller, found.sender, found.times).await {
+        Ok(verdict) => Ok(SenderDecision::from_verdict(&found, verdict, pairs.shards_decide())),
         Err(error) if error.kind == ErrorKind::Invalid => {
             Ok(SenderDecision::over_limit(format!("HA pair \"{}\" is refused: {error}", found.sender.pair)))
         }
@@ -224,7 +238,7 @@ fn find_senders<'a>(
             Some(previous) if senders[previous.sender].sender == sender => previous.sender,
             _ => *indexes.entry(sender).or_insert_with(|| {
                 let times = TimeRange::new(TimestampMs::MAX, TimestampMs::MIN);
-                senders.push(SenderInRequest { sender, times, example: &one.labels });
+                senders.push(SenderInRequest { sender, times });
                 senders.len() - 1
             }),
         };

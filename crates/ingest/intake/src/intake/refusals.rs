@@ -26,17 +26,15 @@ pub enum RefusalReason {
     OtherTenant,
     /// The sender is a new HA pair, and there are too many.
     HaPairLimit,
-    /// The sender is the standby of an HA pair, and a check has shown that the elected replica does not send its series.
-    HaUnmatched,
     /// The metrics of batch jobs could not be stored at one of their times.
     Unavailable,
-    /// The sender is the standby of an HA pair. This is the only reason that is no loss.
+    /// The sender is the standby of an HA pair, whose samples are stored only where a series lacks others. This is the only reason that is no loss.
     HaStandby,
 }
 
 impl RefusalReason {
     /// All reasons.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 11] = [
         Self::OutOfOrder,
         Self::TooOld,
         Self::TooNew,
@@ -46,7 +44,6 @@ impl RefusalReason {
         Self::BadRequest,
         Self::OtherTenant,
         Self::HaPairLimit,
-        Self::HaUnmatched,
         Self::Unavailable,
         Self::HaStandby,
     ];
@@ -63,7 +60,6 @@ impl RefusalReason {
             Self::BadRequest => "bad_request",
             Self::OtherTenant => "other_tenant",
             Self::HaPairLimit => "ha_pair_limit",
-            Self::HaUnmatched => "ha_unmatched",
             Self::Unavailable => "unavailable",
             Self::HaStandby => "ha_standby",
         }

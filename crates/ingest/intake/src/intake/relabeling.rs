@@ -6,16 +6,27 @@ use std::sync::Arc;
 
 use access::Tenants;
 use config::RelabelRule;
+use config::norn::HaPairLabels;
 use model::{ErrorKind, ErrorReason};
 use parking_lot::Mutex;
 use scrape::{RelabelResult, relabel};
 use storage::{SeriesWrite, StorageError};
 
 use super::merges::SeriesSources;
+use super::senders::hash_sender;
 use super::{PointCounts, PushRefusal, RefusalReason};
 
 /// More series than this are relabeled off the async threads.
 const INLINE_SERIES_MAX: usize = 100;
+
+/// Who finds the series that the rules have made equal.
+pub(super) enum MergeCheck {
+    /// The two replicas of a pair send the same series, so the shards are not told of the label that names one.
+    Shards {
+        pairs: Arc<HaPairLabels>,
+    },
+    Here(Arc<Mutex<SeriesSources>>),
+}
 
 /// The series of a push after relabeling.
 #[derive(Default)]
@@ -41,14 +52,14 @@ impl RelabeledSeries {
 pub(super) async fn apply(
     rules: Arc<[RelabelRule]>,
     tenants: Option<Arc<Tenants>>,
-    sources: Arc<Mutex<SeriesSources>>,
+    merges: MergeCheck,
     series: Vec<SeriesWrite>,
 ) -> Result<RelabeledSeries, StorageError> {
     if series.len() <= INLINE_SERIES_MAX {
-        return Ok(relabel_all(&rules, tenants.as_deref(), &sources, series));
+        return Ok(relabel_all(&rules, tenants.as_deref(), &merges, series));
     }
     let relabeled =
-        tokio::task::spawn_blocking(move || relabel_all(&rules, tenants.as_deref(), &sources, series)).await;
+        tokio::task::spawn_blocking(move || relabel_all(&rules, tenants.as_deref(), &merges, series)).await;
     relabeled.map_err(|error| {
         StorageError::from_reason(ErrorKind::Internal, ErrorReason::with_context("relabeling failed", error))
     })
@@ -57,7 +68,7 @@ pub(super) async fn apply(
 fn relabel_all(
     rules: &[RelabelRule],
     tenants: Option<&Tenants>,
-    sources: &Mutex<SeriesSources>,
+    merges: &MergeCheck,
     series: Vec<SeriesWrite>,
 ) -> RelabeledSeries {
     let mut result = RelabeledSeries::default();
@@ -81,11 +92,19 @@ fn relabel_all(
             result.refuse(&one, RefusalReason::Invalid, example);
             continue;
         }
-        if !sources.lock().admit(&sent, &labels, &one) {
-            let example =
-                || format!("norn.push_relabel_configs turns both {sent} and another series into {labels}");
-            result.refuse(&one, RefusalReason::Conflicting, example);
-            continue;
+        match merges {
+            // Deltas of several series add up to a true total.
+            MergeCheck::Shards { pairs } if labels != sent && !one.is_delta => {
+                one.relabeled_from = hash_sender(&sent.without(&[pairs.replica.as_str()]));
+            }
+            MergeCheck::Here(sources) if !sources.lock().admit(&sent, &labels, &one) => {
+                let example = || {
+                    format!("norn.push_relabel_configs turns both {sent} and another series into {labels}")
+                };
+                result.refuse(&one, RefusalReason::Conflicting, example);
+                continue;
+            }
+            _ => {}
         }
         // The writer finds known series faster by the bytes that were sent.
         if labels != sent {

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use config::norn::{HaPairLabels, PAIR_LABELS_MAX};
 use memchr::memmem::Finder;
+use model::LabelSet;
 use storage::SeriesLabels;
 
 use crate::remote_write::labels::visit_labels;
@@ -69,6 +70,11 @@ pub struct HaSender<'a> {
     pub pair: HaPair<'a>,
     /// Never empty.
     pub replica: &'a str,
+}
+
+/// Returns the hash by which shards tell senders apart. It is never 0, which stands for none.
+pub(super) fn hash_sender(labels: &LabelSet) -> u32 {
+    (labels.stable_hash() as u32).max(1)
 }
 
 pub(super) struct SenderResolver<'a> {
