@@ -95,7 +95,10 @@ async fn check_merged_series_are_refused(client: &TenantClient, start_ms: i64) {
         outcomes.push(client.writer.write(&[one]).await);
     }
     let refusal = format!("{:?}", outcomes.pop());
-    assert!(refusal.contains("400") && refusal.contains("and another series into merged"), "{refusal}");
+    assert!(
+        refusal.contains("400") && refusal.contains("and another series into one: series merged"),
+        "{refusal}"
+    );
     assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
     client.until_values("merged", &[2.0]).await;
 }

@@ -304,18 +304,24 @@ proptest! {
     fn the_same_is_due_until_it_is_done(events in proptest::collection::vec((1i64..12, event()), 0..12), late in 0i64..9) {
         let mut world = PlannerWorld::new("");
         let mut now = 0;
+        let mut silence_ends = Vec::new();
         for (after, event) in events {
             now += after;
             match event {
                 ModelEvent::Fires(name, length) => world.post(now, now + length, &[("alertname", name)]),
                 ModelEvent::Ends(name) => world.post(now, now, &[("alertname", name)]),
-                ModelEvent::Silenced(name, length) => world.silence(now, now + length, name),
+                ModelEvent::Silenced(name, length) => {
+                    world.silence(now, now + length, name);
+                    silence_ends.push(now + length);
+                }
             }
         }
         let (first, known) = world.plan(now);
         world.steps.note(&first);
         let Some(next) = first.next_look.filter(|_| first.finished.len() < known.len()) else { return Ok(()) };
-        let (again, _) = world.plan((now + late).min(next.0 - 1));
+        // Silences are read at the present time, so the end of one may change what is due.
+        let changed_at = silence_ends.into_iter().filter(|end| *end > now).fold(next.0, i64::min);
+        let (again, _) = world.plan((now + late).min(changed_at - 1));
         prop_assert_eq!(first.notifications, again.notifications);
         prop_assert_eq!(first.next_look, again.next_look);
     }

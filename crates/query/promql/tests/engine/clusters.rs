@@ -165,7 +165,10 @@ proptest! {
         let clusters = Arc::new(TestClusters { all, engine: engine.clone(), shape });
         let result = |pushdown| runtime().block_on(evaluate(&engine, clusters.clone(), &query, times, pushdown));
         let central = result(false);
-        let problem = difference(&query, &central, &result(true));
+        let pushed = result(true);
+        // An operator with an empty side looks for no duplicates, and a side may be empty in only one cluster.
+        let has_duplicates = central.as_ref().is_err_and(|error| error.to_string().contains("found duplicate series for the match group"));
+        let problem = difference(&query, &central, &pushed).filter(|_| !(has_duplicates && pushed.is_ok()));
         prop_assert!(problem.is_none(), "{} at {:?}: {}", query, times, problem.unwrap_or_default());
     }
 }
