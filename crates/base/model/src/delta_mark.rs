@@ -9,7 +9,10 @@ use crate::{Samples, TimestampMs};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DeltaMark {
     /// It repeats the total 1 ms before a delta raises it, so that any range with that delta can count it. Only rates read it.
-    PreviousTotal,
+    PreviousTotal {
+        /// The rounded time since the delta before; 0 after a pause. A range with one delta learns from it whether others are missing.
+        step_seconds: u16,
+    },
     /// It is a baseline, or counts a delta shortly after its end. So the samples are not spaced as extrapolation assumes.
     Uneven,
     /// It counts a delta long after its end.
@@ -17,10 +20,20 @@ pub enum DeltaMark {
 }
 
 impl DeltaMark {
+    const STEP_SECONDS_MAX: u16 = 900;
+
+    /// Returns the mark of the previous total for a delta that follows another after some time; 0 stands for a pause.
+    pub fn previous_total(step_ms: i64) -> Self {
+        let seconds = u16::try_from(step_ms.saturating_add(500) / 1000).ok();
+        Self::PreviousTotal {
+            step_seconds: seconds.filter(|seconds| *seconds <= Self::STEP_SECONDS_MAX).unwrap_or(0),
+        }
+    }
+
     /// Returns the start timestamp that stands for it.
     pub const fn to_start(self) -> TimestampMs {
         match self {
-            Self::PreviousTotal => TimestampMs(-4),
+            Self::PreviousTotal { step_seconds } => TimestampMs(-4 - step_seconds as i64),
             Self::Uneven => TimestampMs(-2),
             Self::Late => TimestampMs(-3),
         }
@@ -28,7 +41,14 @@ impl DeltaMark {
 
     /// Returns the mark that a start timestamp stands for, if any.
     pub fn from_start(start_ms: TimestampMs) -> Option<Self> {
-        [Self::PreviousTotal, Self::Uneven, Self::Late].into_iter().find(|mark| mark.to_start() == start_ms)
+        match start_ms.0 {
+            -2 => Some(Self::Uneven),
+            -3 => Some(Self::Late),
+            other => {
+                let step_seconds = u16::try_from((-4i64).checked_sub(other)?).ok()?;
+                (step_seconds <= Self::STEP_SECONDS_MAX).then_some(Self::PreviousTotal { step_seconds })
+            }
+        }
     }
 
     /// Returns the greatest mark among some start timestamps.
@@ -46,12 +66,12 @@ impl Samples {
 
     /// Returns whether the sample at a position is a [`DeltaMark::PreviousTotal`].
     pub fn is_previous_total(&self, position: usize) -> bool {
-        self.start(position) == DeltaMark::PreviousTotal.to_start()
+        matches!(DeltaMark::from_start(self.start(position)), Some(DeltaMark::PreviousTotal { .. }))
     }
 
     /// Removes the samples that are a [`DeltaMark::PreviousTotal`]. If there are any, returns all samples as they were.
     pub fn remove_previous_totals(&mut self) -> Option<Self> {
-        if !self.start_timestamps.contains(&DeltaMark::PreviousTotal.to_start()) {
+        if !(0..self.start_timestamps.len()).any(|at| self.is_previous_total(at)) {
             return None;
         }
         let all = std::mem::take(self);

@@ -169,15 +169,16 @@ impl HeadState {
         self.store_for(delta, baseline_ms, baseline.clone())?;
         let distance_ms = 1 + i64::from(delta.repeats_total());
         let total_ms = end_ms.max(baseline_ms.saturating_add(distance_ms));
-        self.raise_total(delta, (baseline_ms, baseline), (total_ms, total))
+        self.raise_total(delta, (baseline_ms, baseline), (total_ms, total), 0)
     }
 
-    /// Appends a new total after the newest sample, which it repeats first if there is room.
+    /// Appends a new total after the newest sample, which it repeats first if there is room. `step_ms` is 0 after a pause.
     fn raise_total(
         &mut self,
         delta: &IncomingDelta,
         (newest_ms, newest): (TimestampMs, SampleValue),
         (total_ms, total): (TimestampMs, SampleValue),
+        step_ms: i64,
     ) -> Option<SampleVerdict> {
         let before_ms = total_ms.saturating_sub(1);
         if delta.repeats_total() && newest_ms < before_ms && self.sealed_until_ms <= before_ms {
@@ -186,7 +187,7 @@ impl HeadState {
                 delta.series,
                 before_ms,
                 newest,
-                Some(DeltaMark::PreviousTotal),
+                Some(DeltaMark::previous_total(step_ms)),
             )?;
         }
         self.store_for(delta, total_ms, total)
@@ -216,7 +217,8 @@ impl HeadState {
         if was_idle && (baseline_ms < end_ms || was_long_idle) {
             return self.append_with_baseline(delta, (baseline_ms, before), (end_ms, total));
         }
-        self.raise_total(delta, (newest_ms, before), (end_ms, total))
+        let step_ms = if was_idle { 0 } else { end_ms.ms_since(newest_ms) };
+        self.raise_total(delta, (newest_ms, before), (end_ms, total), step_ms)
     }
 
     /// Handles a delta that does not end after the newest sample. Stored totals never change, so one that was not counted yet is

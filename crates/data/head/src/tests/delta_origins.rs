@@ -100,8 +100,10 @@ fn the_total_is_repeated_just_before_each_delta_raises_it() {
     }
     let all = read(&head, TimeRange::ALL);
     let repeated = (0..all.len()).filter(|at| all.is_previous_total(*at));
-    let repeated: Vec<_> = repeated.map(|at| (all.timestamps[at].0, all.floats[at])).collect();
-    assert_eq!(repeated, [(4999, 0.0), (5999, 1.0), (89_999, 2.0)]);
+    let repeated: Vec<_> =
+        repeated.map(|at| (all.timestamps[at].0, all.floats[at], all.start(at).0)).collect();
+    // Only the second follows a delta, after one second.
+    assert_eq!(repeated, [(4999, 0.0, -4), (5999, 1.0, -5), (89_999, 2.0, -4)]);
     assert_eq!((all.len(), all.floats.last()), (10, Some(&4.0)));
 }
 

@@ -66,8 +66,8 @@ pub(super) struct RangeWindow<'a> {
     pub(super) before_ms: i64,
     /// The intervals that stand in for the window, where the series is downsampled.
     pub(super) intervals: Option<CoveredIntervals>,
-    /// Whether a change between its samples is continued towards its borders.
-    is_extrapolated: bool,
+    /// The factor from the change between its samples to its own, where that does not follow from their times.
+    known_growth: Option<f64>,
     /// The step's time; differs from `end_ms` by offset and `@`.
     pub(super) step_time: TimestampMs,
     /// The scalar arguments at this step, in order.
@@ -441,7 +441,7 @@ fn window_of<'a>(
         end_ms,
         before_ms: reference.before_ms,
         intervals: None,
-        is_extrapolated: true,
+        known_growth: None,
         step_time,
         params: [0.0; 2],
     }

@@ -178,7 +178,8 @@ impl SeriesScan<'_> {
                 counts::without_buckets(all);
             }
         }
-        let mark = out.take_delta_marks().or(with_previous_totals.as_ref().map(|_| DeltaMark::PreviousTotal));
+        let mark =
+            out.take_delta_marks().or(with_previous_totals.as_ref().map(|_| DeltaMark::previous_total(0)));
         if !self.use_start_timestamps {
             out.start_timestamps.clear();
         }

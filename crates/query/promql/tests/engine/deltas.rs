@@ -15,17 +15,22 @@ fn store_deltas(length_ms: i64, ends: impl IntoIterator<Item = i64>) -> Vec<Stor
     let mut samples = Vec::new();
     let mut previous = None;
     for (total, end) in (0..).map(f64::from).zip(ends) {
-        if previous.replace(end) != Some(end - 1) {
+        let step_ms = if previous.replace(end) == Some(end - 1) { length_ms } else { 0 };
+        if step_ms == 0 {
             samples.push(((end - 1) * length_ms + 1, total, Some(DeltaMark::Uneven)));
         }
-        samples.push((end * length_ms - 1, total, Some(DeltaMark::PreviousTotal)));
+        samples.push((end * length_ms - 1, total, Some(DeltaMark::previous_total(step_ms))));
         samples.push((end * length_ms, total + 1.0, None));
     }
     samples
 }
 
 fn without_previous_totals(samples: &[StoredSample]) -> Vec<StoredSample> {
-    samples.iter().filter(|(.., mark)| *mark != Some(DeltaMark::PreviousTotal)).copied().collect()
+    samples
+        .iter()
+        .filter(|(.., mark)| !matches!(mark, Some(DeltaMark::PreviousTotal { .. })))
+        .copied()
+        .collect()
 }
 
 /// Evaluates a query at the end of ten hours, with and without slices and start timestamps, which must change nothing.
@@ -88,6 +93,19 @@ async fn a_busy_sender_has_the_rates_of_a_counter() {
     let totals: Vec<StoredSample> = (1..=600).map(|end| (end * MINUTE_MS, end as f64, None)).collect();
     for query in ["rate(m_total[4m30s])", "increase(m_total[2h20s] offset 10s)", "irate(m_total[5m])"] {
         assert_eq!(ask(&deltas, query).await.value, ask(&totals, query).await.value, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn a_busy_sender_has_a_steady_rate_in_ranges_with_one_or_two_deltas() {
+    for (length_ms, range) in
+        [(MINUTE_MS, "1m"), (MINUTE_MS, "75s"), (MINUTE_MS, "110s"), (10 * MINUTE_MS, "15m")]
+    {
+        let deltas = store_deltas(length_ms, 1..=600 * MINUTE_MS / length_ms);
+        for function in ["min_over_time", "max_over_time"] {
+            let rate = to_number(&ask(&deltas, &format!("{function}(rate(m_total[{range}])[1h:7s])")).await);
+            assert!((rate * length_ms as f64 - 1000.0).abs() < 1e-6, "{function} of {range} is {rate}");
+        }
     }
 }
 

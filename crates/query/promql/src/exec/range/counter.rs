@@ -92,8 +92,8 @@ pub(super) fn growth(window: &RangeWindow<'_>, sampled: &WindowCoverage, to_zero
         // Intervals hold the whole change of their time, also where the series begins or ends.
         return (window.end_ms - window.start_ms) as f64 / intervals.length_ms() as f64;
     }
-    if !window.is_extrapolated {
-        return 1.0;
+    if let Some(growth) = window.known_growth {
+        return growth;
     }
     let seconds = |from: TimestampMs, to: TimestampMs| (to - from) as f64 / 1000.0;
     let mut to_start = seconds(window.start_ms, sampled.first_ms);

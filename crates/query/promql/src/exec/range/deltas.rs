@@ -1,6 +1,6 @@
 //! Rates of a total of deltas. Reasons: `docs/design/ingestion.md#rates-of-deltas`.
 //!
-//! A window that evenly spaced deltas fill is evaluated like that of any counter. In any other, nothing is extrapolated: the increase is the
+//! A window that evenly spaced deltas fill is extrapolated like that of any counter, also if it has only one. In any other, nothing is extrapolated: the increase is the
 //! sum of the deltas that end in it, which the [previous totals](DeltaMark::PreviousTotal) make known without a sample before the window.
 
 use model::{DeltaMark, TimestampMs};
@@ -25,7 +25,8 @@ const LATE: &str =
 /// The times of the samples of a total, by their kind.
 #[derive(Default)]
 struct DeltaTimes {
-    previous_totals: Vec<TimestampMs>,
+    /// Each with the time since the delta before, or 0 after a pause.
+    previous_totals: Vec<(TimestampMs, i64)>,
     /// Those of the other samples with a mark.
     uneven: Vec<TimestampMs>,
     /// Those of all other samples, each with how many there are up to it, hidden ones included.
@@ -38,7 +39,9 @@ impl DeltaTimes {
         let mut count = 0;
         for (at, time_ms) in samples.timestamps.iter().copied().enumerate() {
             match DeltaMark::from_start(samples.start(at)) {
-                Some(DeltaMark::PreviousTotal) => times.previous_totals.push(time_ms),
+                Some(DeltaMark::PreviousTotal { step_seconds }) => {
+                    times.previous_totals.push((time_ms, i64::from(step_seconds) * 1000));
+                }
                 Some(DeltaMark::Uneven | DeltaMark::Late) => times.uneven.push(time_ms),
                 None => {
                     count += 1 + u64::from(samples.hidden(at));
@@ -49,21 +52,34 @@ impl DeltaTimes {
         times
     }
 
-    /// Returns whether the deltas of a window are added up, since extrapolation does not fit them.
-    fn is_added_up(&self, start_ms: TimestampMs, end_ms: TimestampMs) -> bool {
-        let has_any = |times: &[TimestampMs]| {
-            times.get(times.partition_point(|time_ms| *time_ms <= start_ms)).is_some_and(|ms| *ms <= end_ms)
+    /// Returns the factor from the sum of a window's deltas to its increase; `None` if the window is evaluated like that of any counter.
+    fn find_growth(&self, start_ms: TimestampMs, end_ms: TimestampMs) -> Option<f64> {
+        let (_, step_ms) = *within(&self.previous_totals, |one| one.0, start_ms, end_ms).first()?;
+        if !within(&self.uneven, |time_ms| *time_ms, start_ms, end_ms).is_empty() {
+            return Some(1.0);
+        }
+        let reach_borders = |first_ms: TimestampMs, last_ms: TimestampMs, gap_ms: f64| {
+            (first_ms.ms_since(start_ms).max(end_ms.ms_since(last_ms)) as f64)
+                < gap_ms * EXTRAPOLATION_GAPS_MAX
         };
-        has_any(&self.previous_totals) && (has_any(&self.uneven) || !self.reach_borders(start_ms, end_ms))
+        let range_ms = end_ms.ms_since(start_ms);
+        match *within(&self.totals, |one| one.0, start_ms, end_ms) {
+            [(first_ms, first), .., (last_ms, last)] => {
+                let gap_ms = last_ms.ms_since(first_ms) as f64 / (last - first) as f64;
+                (!reach_borders(first_ms, last_ms, gap_ms)).then_some(1.0)
+            }
+            [(time_ms, _)] if step_ms <= range_ms && reach_borders(time_ms, time_ms, step_ms as f64) => {
+                Some(range_ms as f64 / step_ms as f64)
+            }
+            _ => Some(1.0),
+        }
     }
+}
 
-    /// Returns whether no delta is missing between the borders of a window and its samples.
-    fn reach_borders(&self, start_ms: TimestampMs, end_ms: TimestampMs) -> bool {
-        let [from, to] = [start_ms, end_ms].map(|ms| self.totals.partition_point(|(at_ms, _)| *at_ms <= ms));
-        let [(first_ms, first), .., (last_ms, last)] = self.totals[from..to] else { return false };
-        let gap_ms = last_ms.ms_since(first_ms) as f64 / (last - first) as f64;
-        (first_ms.ms_since(start_ms).max(end_ms.ms_since(last_ms)) as f64) < gap_ms * EXTRAPOLATION_GAPS_MAX
-    }
+/// Returns the part of a sorted list that lies in a window.
+fn within<T>(all: &[T], time_of: fn(&T) -> TimestampMs, start_ms: TimestampMs, end_ms: TimestampMs) -> &[T] {
+    let [from, to] = [start_ms, end_ms].map(|border_ms| all.partition_point(|one| time_of(one) <= border_ms));
+    &all[from..to]
 }
 
 impl RangeCall<'_> {
@@ -92,7 +108,7 @@ impl RangeCall<'_> {
         None
     }
 
-    /// Replaces the extrapolated results of the windows that evenly spaced deltas do not fill. `all` has the previous totals.
+    /// Replaces the results of the windows for which a counter's extrapolation does not work. `all` has the previous totals.
     pub(super) fn add_up_deltas(
         &self,
         metric: &str,
@@ -101,11 +117,11 @@ impl RangeCall<'_> {
     ) -> Result<(), QueryError> {
         let times = DeltaTimes::new(&all);
         let reference = &self.range.reference;
-        let is_added_up = |step: usize| {
+        let growth_at = |step: usize| {
             let end_ms = reference.window_end(self.grid.time(step));
-            times.is_added_up(end_ms.saturating_sub(reference.range_ms), end_ms)
+            times.find_growth(end_ms.saturating_sub(reference.range_ms), end_ms)
         };
-        row.retain(|step| !is_added_up(step));
+        row.retain(|step| growth_at(step).is_none());
         all.start_timestamps.clear();
         let mut histograms = split(&mut all);
         histograms.find_resets();
@@ -113,10 +129,11 @@ impl RangeCall<'_> {
         let mut pace = BudgetCheck::new(self.meter);
         let mut sums = VectorRow::default();
         self.each_window(&all, &histograms, None, |step, window| {
-            if !is_added_up(step) || !pace.goes_on(window.values.len(), window.histograms.values.len()) {
+            let known_growth = growth_at(step);
+            if known_growth.is_none() || !pace.goes_on(window.values.len(), window.histograms.values.len()) {
                 return;
             }
-            match self.evaluate(&RangeWindow { is_extrapolated: false, ..*window }, &mut notes) {
+            match self.evaluate(&RangeWindow { known_growth, ..*window }, &mut notes) {
                 Some(WindowResult::Float(value)) => sums.set(step, value),
                 Some(WindowResult::Histogram(histogram)) => sums.put(step, histogram),
                 None => {}
