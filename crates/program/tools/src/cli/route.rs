@@ -44,9 +44,15 @@ fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').map(|(name, value)| (name.trim(), value.trim()));
     let (name, value) = pair.filter(is_plain).ok_or("expected NAME=VALUE, such as severity=page")?;
     let unquote = |text: &str| serde_json::from_str::<String>(text).ok();
-    // A pasted set of labels would otherwise be one label with a strange name, and match no route.
-    if unquote(name).is_none() && name.contains(['{', '}', ',', ' ', '"']) {
-        return Err("expected one NAME=VALUE in each argument, without braces or commas");
+    // A pasted set of labels would otherwise be one strange label, and match no route.
+    let is_pasted = |text: &str, signs: &[char]| unquote(text).is_none() && text.contains(signs);
+    if is_pasted(name, &['{', '}', ',', ' ', '"'])
+        || is_pasted(value, &['}', ',', '"'])
+        || value.starts_with('\'')
+    {
+        return Err(
+            "expected one NAME=VALUE in each argument; put a value with braces, commas or quotes in double quotes",
+        );
     }
     Ok((unquote(name).unwrap_or_else(|| name.to_owned()), unquote(value).unwrap_or_else(|| value.to_owned())))
 }
@@ -65,6 +71,11 @@ mod tests {
             (r#""a b"=c"#, Some("c")),
             (r#"{a="b", c="d"}"#, None),
             ("{a=b,", None),
+            (r#"a="b","#, None),
+            ("a=b,c=d", None),
+            ("a=b}", None),
+            ("a='b'", None),
+            (r#"a="b,c""#, Some("b,c")),
             ("a", None),
             ("=b", None),
             ("a!=b", None),
