@@ -403,6 +403,8 @@ async fn an_absent_file_that_is_named_counts_as_an_empty_one() {
     let hub = Hub::start(dir, "hub", json!({"cluster_files": ["eu.list", "us.list"]})).await;
     hub.wait_for_error("this file is empty").await;
     assert_eq!(hub.ask_as_alert("sum(load)").await, 503);
+    let federated = hub.norn.api().get("/federate?match[]=load").await.expect("it answers");
+    assert_eq!(federated.0, 503, "{}", federated.1);
     fs::write(dir.join("us.list"), json!([entry("us", &us.address)]).to_string()).expect("a file");
     becomes(&hub.norn, "sum(load)", "3").await;
     fs::remove_file(dir.join("us.list")).expect("it is there");

@@ -67,7 +67,8 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
 const REASON_HOLD: Duration = Duration::from_secs(30);
 
 /// The reason of an entry that stands for an empty file.
-const UNKNOWN_LIST: &str = "this file is empty, so its clusters are unknown: list them, or write [] for none";
+const UNKNOWN_LIST: &str =
+    "this file is empty or absent, so its clusters are unknown: list them, or write [] for none";
 
 /// Whether an entry answers.
 #[derive(Clone, Debug, Default)]

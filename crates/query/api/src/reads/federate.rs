@@ -83,7 +83,11 @@ async fn respond(
         Ok::<_, ApiError>(sets)
     };
     // The response has no place for a warning, so `--query.partial-response` does not apply: only the caller may ask for that.
-    let sets = api.queries.read(read_scope(&params), run).await?;
+    let mut scope = read_scope(&params);
+    if scope.completeness != crate::Completeness::Partial {
+        scope.completeness = crate::Completeness::Exact;
+    }
+    let sets = api.queries.read(scope, run).await?;
     let mut reserved = memory.empty();
     let written = WorkPool::People.run(move || {
         let newest = newest(&sets, range)?;
