@@ -175,6 +175,10 @@ impl intake::HaPairs for HaPairsPort {
         let report =
             HaReport { replica: replica.to_owned(), at_ms, oldest_ms: times.start, newest_ms: times.end };
         let state = elections.elect(&pair, &report).await?;
-        Ok(HaVerdict { stored: state.times_of(replica), elected: state.replica })
+        Ok(HaVerdict {
+            stored: state.times_of(replica),
+            failover_ms: state.find_failover_ms(),
+            elected: state.replica,
+        })
     }
 }

@@ -31,7 +31,7 @@ export default function PairsPage() {
               Give both servers of a pair the same external label cluster, and each its own __replica__, or the labels that norn.ha_pairs names.
             </Empty>
           ) : (
-            <Card title={plural(pairs.length, 'pair')} aside="Only the samples of the elected replica are stored.">
+            <Card title={plural(pairs.length, 'pair')} aside="A series is stored from the elected replica, if that sends it.">
               <DataTable label="HA pairs" rows={pairs} columns={COLUMNS} id={(pair) => pair.name} />
             </Card>
           )

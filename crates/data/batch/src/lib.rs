@@ -37,7 +37,7 @@ pub use reader::{
     AppendBatch, BATCH_BYTES_MAX, BatchExemplar, BatchSample, DeltaOrigin, SeriesSlot, WideSample,
 };
 pub use screened::ScreenedBatch;
-pub use senders::{SOURCE_SILENCE_MS_MAX, SampleSender, SeriesSource};
+pub use senders::{QUEUE_LAG_MS_MAX, SOURCE_SILENCE_MS_MAX, SampleSender, SeriesSource};
 
 /// How often writers send metadata again that has not changed. Each repetition takes room in the log.
 pub const METADATA_REPEAT_MS: i64 = 4 * 3_600_000;

@@ -8,6 +8,9 @@ use crate::BatchError;
 /// The longest time for which a silent source keeps its series: the default lookback.
 pub const SOURCE_SILENCE_MS_MAX: i64 = 300_000;
 
+/// By how much one of a sender's parallel queues may lag behind the others. It is below the default lookback, so waiting so long leaves no gap.
+pub const QUEUE_LAG_MS_MAX: i64 = 240_000;
+
 /// The sender of a sample. The default stands for the series' usual one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SampleSender {
@@ -15,22 +18,28 @@ pub struct SampleSender {
     pub replica: u32,
     /// Whether another replica is elected for the sample's time.
     pub is_standby: bool,
+    /// For a standby: whether the sample is from shortly after a failover of its pair, or from before. Its series may then have lost its writer.
+    pub is_near_failover: bool,
     /// A hash of its labels before relabeling changed them; 0 if it did not.
     pub relabeled_from: u32,
 }
 
 impl SampleSender {
     pub(crate) fn write(self, out: &mut Vec<u8>) {
-        push_unsigned(out, u64::from(self.replica) << 1 | u64::from(self.is_standby));
+        let flags = u64::from(self.is_near_failover) << 1 | u64::from(self.is_standby);
+        push_unsigned(out, u64::from(self.replica) << 2 | flags);
         push_unsigned(out, u64::from(self.relabeled_from));
     }
 
     pub(crate) fn read(column: &mut ByteCursor<'_>) -> Result<Self, BatchError> {
         let pair = column.unsigned()?;
-        match (u32::try_from(pair >> 1), u32::try_from(column.unsigned()?)) {
-            (Ok(replica), Ok(relabeled_from)) => {
-                Ok(Self { replica, is_standby: pair & 1 != 0, relabeled_from })
-            }
+        match (u32::try_from(pair >> 2), u32::try_from(column.unsigned()?)) {
+            (Ok(replica), Ok(relabeled_from)) => Ok(Self {
+                replica,
+                is_standby: pair & 1 != 0,
+                is_near_failover: pair & 2 != 0,
+                relabeled_from,
+            }),
             _ => Err(column.malformed("the sender of a sample is out of range").into()),
         }
     }

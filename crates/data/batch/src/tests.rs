@@ -90,6 +90,7 @@ fn wide(samples: usize) -> impl Strategy<Value = Vec<WideSample>> {
                 |(hash, is_standby)| SampleSender {
                     replica: hash as u32,
                     is_standby,
+                    is_near_failover: hash % 2 == 0,
                     relabeled_from: (hash >> 32) as u32,
                 },
             ),

@@ -51,6 +51,8 @@ pub struct PairReplica {
     pub hash: u32,
     /// The times for which it is elected.
     pub elected: TimeRanges,
+    /// The last time that belongs to another replica than the one that is elected now, if any does.
+    pub failover_ms: Option<TimestampMs>,
 }
 
 impl PairReplica {

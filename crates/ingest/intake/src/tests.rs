@@ -60,7 +60,7 @@ impl HaPairs for OnlyA {
         if sender.replica == "a" {
             stored.insert(TimeRange::ALL);
         }
-        Ok(HaVerdict { elected: "a".to_owned(), stored })
+        Ok(HaVerdict { elected: "a".to_owned(), stored, failover_ms: None })
     }
 }
 

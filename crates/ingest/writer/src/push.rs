@@ -209,9 +209,13 @@ fn name_senders(samples: &mut [HandleSample], replica: Option<&PairReplica>, rel
     for sample in samples {
         let time_ms = sample.time_ms;
         let named = replica.filter(|replica| !replica.is_settled(TimeRange::new(time_ms, time_ms)));
+        let standby = named.filter(|replica| !replica.elected.contains(time_ms));
+        let failover_ms = standby.and_then(|replica| replica.failover_ms);
         let sender = SampleSender {
             replica: named.map_or(0, |replica| replica.hash),
-            is_standby: named.is_some_and(|replica| !replica.elected.contains(time_ms)),
+            is_standby: standby.is_some(),
+            is_near_failover: failover_ms
+                .is_some_and(|at_ms| time_ms.ms_since(at_ms) <= batch::QUEUE_LAG_MS_MAX),
             relabeled_from,
         };
         if sender != SampleSender::default() {

@@ -68,6 +68,11 @@ impl ElectedReplica {
         times
     }
 
+    /// Returns the last time that belongs to another replica than the elected one, if any does.
+    pub fn find_failover_ms(&self) -> Option<TimestampMs> {
+        self.spans.iter().rfind(|span| span.replica != self.replica).map(|span| span.until_ms)
+    }
+
     /// Returns the state of the pair after a report; `None` if that changes nothing. The default state is that of a new pair.
     pub fn after(&self, report: &HaReport) -> Option<Self> {
         let HaReport { ref replica, at_ms, .. } = *report;

@@ -1,13 +1,13 @@
 //! Decides among the senders of one series: the replicas of an HA pair, and sent series that relabeling has made equal.
 //!
 //! A standby's samples are stored only where the series lacks those of the elected replica. They then form a *run*, which no other
-//! replica's samples interrupt. It ends when the elected replica has caught up. A series with one sender has no entry here.
+//! replica's samples interrupt. It ends when the elected replica has caught up, or a standby with a lower hash. A series with one sender has no entry here.
 //!
 //! Reasons: `docs/design/ingestion.md#series-of-a-standby`. The bytes are specified in `docs/formats/shard-log.md`.
 
 use std::io::{self, Read, Write};
 
-use batch::{AppendBatch, RefusalKind, SampleSender, SeriesSlot, SeriesSource};
+use batch::{AppendBatch, QUEUE_LAG_MS_MAX, RefusalKind, SampleSender, SeriesSlot, SeriesSource};
 use hashbrown::HashMap;
 use model::{SeriesRef, TimeRange, TimestampMs};
 
@@ -34,6 +34,19 @@ struct StandbyRun {
 }
 
 impl StandbyRun {
+    fn new(replica: u32, time_ms: TimestampMs) -> Self {
+        Self { replica, times: TimeRange::new(time_ms, time_ms), is_open: true }
+    }
+
+    fn is_continued_by(&self, replica: u32, time_ms: TimestampMs) -> bool {
+        self.is_open && self.replica == replica && self.times.start <= time_ms
+    }
+
+    /// Returns whether another standby takes the series over. All series prefer the same one, so the buckets of a histogram stay together.
+    fn yields_to(&self, replica: u32, time_ms: TimestampMs) -> bool {
+        self.is_open && replica < self.replica && time_ms.ms_since(self.times.end) > -CLOCK_MARGIN_MS
+    }
+
     /// Notes a sample of the elected replica, and returns whether it is stored.
     fn admit_elected(&mut self, replica: u32, time_ms: TimestampMs) -> bool {
         if time_ms < self.times.start.saturating_sub(CLOCK_MARGIN_MS) {
@@ -173,33 +186,43 @@ impl HeadState {
     }
 
     fn admit_standby(&mut self, stamp_ms: TimestampMs, sample: SentSample) -> bool {
-        let SentSample { series, time_ms, sender: SampleSender { replica, .. }, is_marker } = sample;
-        if self.continues_run(series, replica, time_ms) {
-            let run = self.senders.runs.get_mut(&series).expect("it continues that run");
-            run.times.end = run.times.end.max(time_ms);
-            return true;
-        }
+        let SentSample { series, time_ms, sender, is_marker } = sample;
         // Blocks may have the other replica's samples, and a clock that is ahead only makes that one look silent.
-        let is_known = self.sealed_until_ms <= time_ms && time_ms.ms_since(stamp_ms) <= CLOCK_MARGIN_MS;
-        let begins_run = is_known && !is_marker && self.is_silent(series, time_ms);
+        let may_begin =
+            !is_marker && self.sealed_until_ms <= time_ms && time_ms.ms_since(stamp_ms) <= CLOCK_MARGIN_MS;
+        if let Some(run) = self.senders.runs.get_mut(&series) {
+            if run.is_continued_by(sender.replica, time_ms) {
+                run.times.end = run.times.end.max(time_ms);
+                return true;
+            }
+            if may_begin && run.yields_to(sender.replica, time_ms) {
+                // A close sample may have been taken earlier than the run's last, and look like a reset.
+                let is_stored = time_ms.ms_since(run.times.end) > CLOCK_MARGIN_MS;
+                let from_ms = if is_stored { time_ms } else { run.times.end.max(time_ms).saturating_add(1) };
+                *run = StandbyRun::new(sender.replica, from_ms);
+                return is_stored;
+            }
+        }
+        let begins_run = may_begin && self.is_silent(series, sender, time_ms);
         if begins_run {
-            let times = TimeRange::new(time_ms, time_ms);
-            self.senders.runs.insert(series, StandbyRun { replica, times, is_open: true });
+            self.senders.runs.insert(series, StandbyRun::new(sender.replica, time_ms));
         }
         begins_run
     }
 
-    fn continues_run(&self, series: SeriesRef, replica: u32, time_ms: TimestampMs) -> bool {
-        let run = self.senders.runs.get(&series);
-        run.is_some_and(|run| run.is_open && run.replica == replica && run.times.start <= time_ms)
-    }
-
-    /// Returns whether a series has lacked samples for so long at a time that its sender has stopped. True for an unknown ref.
-    fn is_silent(&self, series_ref: SeriesRef, time_ms: TimestampMs) -> bool {
+    /// Returns whether a series has lacked samples for so long at a standby's time that its writer has stopped. True for an unknown ref.
+    fn is_silent(&self, series_ref: SeriesRef, standby: SampleSender, time_ms: TimestampMs) -> bool {
         let Some(series) = self.slots.by_ref(series_ref) else { return true };
         let Some(newest_ms) = series.newest_ms() else { return true };
         let silence_ms = time_ms.ms_since(newest_ms);
         if silence_ms <= SILENCE_MS_MIN.max(series.open().last_step_ms().min(INTERVAL_MS_MAX) * 2) {
+            return false;
+        }
+        // A writer that is still elected, and has not ended the series, more likely has a queue that lags.
+        let may_lag = !standby.is_near_failover
+            && self.senders.runs.get(&series_ref).is_none_or(|run| !run.is_open)
+            && series.open().last_value().is_none_or(|value| !value.is_stale());
+        if may_lag && silence_ms <= QUEUE_LAG_MS_MAX {
             return false;
         }
         // The last step alone may be the short one between the samples of two replicas.
@@ -212,7 +235,7 @@ impl HeadState {
 }
 
 impl Head {
-    /// Returns the positions of the samples of standbys that an apply would drop, now and after any later entry. Ascending.
+    /// Returns the positions of the samples of standbys that an apply would drop now, without any other effect. Ascending.
     pub fn find_standby_copies(&self, batch: &AppendBatch) -> Vec<u32> {
         let mut positions = Vec::new();
         for slice in batch.wide().chunks(APPLY_SLICE_SAMPLES) {
@@ -223,9 +246,13 @@ impl Head {
             let state = self.state.read();
             for wide in standbys {
                 let sample = batch.samples()[wide.position as usize];
+                let (replica, time_ms) = (wide.sender.replica, sample.time_ms);
+                let changes = |run: &StandbyRun| {
+                    run.is_continued_by(replica, time_ms) || run.yields_to(replica, time_ms)
+                };
                 if let SeriesSlot::Ref(series) = sample.series
-                    && !state.continues_run(series, wide.sender.replica, sample.time_ms)
-                    && !state.is_silent(series, sample.time_ms)
+                    && !state.senders.runs.get(&series).is_some_and(changes)
+                    && !state.is_silent(series, wide.sender, time_ms)
                 {
                     positions.push(wide.position);
                 }

@@ -54,10 +54,15 @@ fn store(sent: &str, sender_of: impl Fn(char) -> SampleSender) -> String {
     samples.timestamps.iter().zip(&samples.floats).map(text).collect::<Vec<_>>().join(" ")
 }
 
-/// `a` has long been elected, `b` and `c` are standbys, and `B` is `b` just after its election.
+/// `a` has long been elected, `b` and `c` are standbys, and `B` is `b` just after its election. `s` is a standby of a pair without a recent failover.
 fn replica(name: char) -> SampleSender {
     let replica = if name == 'a' { 0 } else { u32::from(name.to_ascii_lowercase()) };
-    SampleSender { replica, is_standby: matches!(name, 'b' | 'c'), relabeled_from: 0 }
+    SampleSender {
+        replica,
+        is_standby: matches!(name, 'b' | 'c' | 's'),
+        is_near_failover: matches!(name, 'b' | 'c'),
+        relabeled_from: 0,
+    }
 }
 
 #[test]
@@ -67,7 +72,14 @@ fn a_standby_writes_only_where_the_series_lacks_the_elected_replica() {
         ("a0 b50 a60 b110 a120 b170", "a0 a60 a120"),
         // Another pair's series.
         ("b0 c1 b15 c16 b30 c31", "b0 b15 b30"),
-        ("b0 b15 c16 c31 c46 c61 b62", "b0 b15 c46 c61"),
+        ("b0 b15 c16 c31 c46 c61", "b0 b15 c46 c61"),
+        // Whichever standby is first, the same one goes on.
+        ("c1 b0 c16 b15 c31 b30", "c1 b15 b30"),
+        ("c0 b12 c15 b27", "c0 b12 b27"),
+        ("c0 c15 c30 b3 b18 c45 b33 b48 c60 b63", "c0 c15 c30 c45 b63"),
+        // A queue of the elected replica lags, and then the series has moved to another pair.
+        ("a0 a15 s20 s50 s80 s110 a30 a45", "a0 a15 a30 a45"),
+        ("a0 a15 s245 s260 s275", "a0 a15 s260 s275"),
         // A failover, before and with the election.
         ("a0 a15 b20 b35 b50 b65 B66 B67", "a0 a15 b50 b65 B66 B67"),
         // The elected replica gets a new series back, without two close samples.

@@ -49,6 +49,8 @@ pub struct HaVerdict {
     pub elected: String,
     /// The times for which this replica is elected.
     pub stored: TimeRanges,
+    /// See [`PairReplica::failover_ms`].
+    pub failover_ms: Option<TimestampMs>,
 }
 
 /// The points of a request that do not come from an elected replica.
@@ -123,7 +125,7 @@ impl SenderDecision {
     }
 
     fn from_verdict(found: &SenderInRequest<'_>, verdict: HaVerdict, shards_decide: bool) -> Self {
-        let HaVerdict { elected, stored } = verdict;
+        let HaVerdict { elected, stored, failover_ms } = verdict;
         let name = found.sender.replica;
         let is_elected = elected == name;
         let message = if is_elected {
@@ -132,7 +134,7 @@ impl SenderDecision {
             format!("replicas did not match, rejecting sample: replica={name}, elected={elected}")
         };
         let hash = hash_sender(&LabelSet::from_pairs([("replica", name)]));
-        let replica = Some(PairReplica { hash, elected: stored.clone() })
+        let replica = Some(PairReplica { hash, elected: stored.clone(), failover_ms })
             .filter(|replica| shards_decide && !replica.is_settled(found.times));
         Self { stored, is_elected, replica: replica.map(Arc::new), reason: RefusalReason::HaStandby, message }
     }
