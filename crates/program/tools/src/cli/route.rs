@@ -13,7 +13,7 @@ pub struct CheckRouteFlags {
     #[arg(value_name = "ALERTMANAGER-CONFIG-FILE")]
     pub(crate) file: PathBuf,
     /// Labels of the alert, including the cluster's external labels
-    #[arg(value_name = "NAME=VALUE", required = true, value_parser = parse_pair)]
+    #[arg(value_name = "NAME=VALUE", required = true, value_parser = parse_label)]
     pub(crate) labels: Vec<(String, String)>,
     /// An annotation of the alert; may be given several times
     #[arg(long = "annotation", value_name = "NAME=VALUE", value_parser = parse_pair)]
@@ -43,23 +43,47 @@ fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
         |(name, value): &(&str, &str)| !name.is_empty() && !name.ends_with('!') && !value.starts_with('~');
     let pair = text.split_once('=').map(|(name, value)| (name.trim(), value.trim()));
     let (name, value) = pair.filter(is_plain).ok_or("expected NAME=VALUE, such as severity=page")?;
-    let unquote = |text: &str| serde_json::from_str::<String>(text).ok();
-    // A pasted set of labels would otherwise be one strange label, and match no route.
-    let is_pasted = |text: &str, signs: &[char]| unquote(text).is_none() && text.contains(signs);
-    if is_pasted(name, &['{', '}', ',', ' ', '"'])
-        || is_pasted(value, &['}', ',', '"'])
-        || value.starts_with('\'')
+    let plain = |text: &str| unquote(text).unwrap_or_else(|| text.to_owned());
+    Ok((plain(name), plain(value)))
+}
+
+fn unquote(text: &str) -> Option<String> {
+    serde_json::from_str(text.trim()).ok()
+}
+
+/// Reads a pair, unless it is part of a pasted set of labels. That would become one strange label, and match no route.
+fn parse_label(text: &str) -> Result<(String, String), &'static str> {
+    let pair = parse_pair(text)?;
+    let (name, value) = &pair;
+    let is_bare = |part: &str| unquote(part).is_none();
+    let (has_bare_name, has_bare_value) =
+        text.split_once('=').map_or((true, true), |(name, value)| (is_bare(name), is_bare(value)));
+    let has_second_pair =
+        value.split(|sign: char| sign == ',' || sign.is_whitespace()).skip(1).any(|word| word.contains('='));
+    let has_loose_end = value.starts_with(['"', '\'', '='])
+        || value.ends_with(',')
+        || value.ends_with('}') && !value.contains('{');
+    if has_bare_name && name.contains(['{', '}', ',', ' ', '"'])
+        || has_bare_value && (has_second_pair || has_loose_end)
     {
         return Err(
-            "expected one NAME=VALUE in each argument; put a value with braces, commas or quotes in double quotes",
+            r#"expected one NAME=VALUE in each argument, without braces or commas; if this is one value, write 'NAME="VALUE"'"#,
         );
     }
-    Ok((unquote(name).unwrap_or_else(|| name.to_owned()), unquote(value).unwrap_or_else(|| value.to_owned())))
+    Ok(pair)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_annotation_may_have_any_text() {
+        assert_eq!(
+            parse_pair("summary=full, used=99%,"),
+            Ok(("summary".to_owned(), "full, used=99%,".to_owned()))
+        );
+    }
 
     #[test]
     fn a_pair_is_no_matcher() {
@@ -75,13 +99,16 @@ mod tests {
             ("a=b,c=d", None),
             ("a=b}", None),
             ("a='b'", None),
-            (r#"a="b,c""#, Some("b,c")),
+            ("a=b\nc=d", None),
+            ("a==b", None),
+            (r#"a="b, c=d""#, Some("b, c=d")),
+            ("a=/b,c/{id}", Some("/b,c/{id}")),
             ("a", None),
             ("=b", None),
             ("a!=b", None),
             ("a=~b", None),
         ] {
-            assert_eq!(parse_pair(text).ok().map(|(_, value)| value).as_deref(), expected, "{text}");
+            assert_eq!(parse_label(text).ok().map(|(_, value)| value).as_deref(), expected, "{text}");
         }
     }
 }
