@@ -91,16 +91,17 @@ async fn stored_samples(fleet: &Fleet, site: Site, names: &str) -> Matrix {
     until(&selector, async || querier.raw(&selector, end_ms).await).await.into_iter().collect()
 }
 
+/// Returns whether a standby's sample stands in for that of the elected replica, since the standby had taken the series over.
+fn is_replaced(sent: &SentSamples, stored: &Matrix, labels: &ResultLabels, time_ms: i64) -> bool {
+    let mut near = sent[labels].range(time_ms - STAND_IN_MS_MAX..=time_ms + STAND_IN_MS_MAX);
+    near.any(|(at_ms, sample)| sample.is_from_standby && stored_value(stored, labels, *at_ms).is_some())
+}
+
 fn lost_samples(sent: &SentSamples, stored: &Matrix) -> Option<String> {
     let mut lost = sent.iter().flat_map(|(labels, samples)| {
-        // The other replica's samples stand in where it has taken the series over.
-        let is_replaced = move |time_ms: i64| {
-            let near = samples.range(time_ms - STAND_IN_MS_MAX..=time_ms + STAND_IN_MS_MAX);
-            near.filter(|(_, sample)| sample.is_from_standby)
-                .any(|(at, _)| stored_value(stored, labels, *at).is_some())
-        };
         let is_lost = move |time_ms, value| {
-            stored_value(stored, labels, time_ms) != Some(value) && !is_replaced(time_ms)
+            stored_value(stored, labels, time_ms) != Some(value)
+                && !is_replaced(sent, stored, labels, time_ms)
         };
         let lost = samples
             .iter()
@@ -152,14 +153,15 @@ async fn find_partial_sum(fleet: &Fleet, site: Site) -> Option<String> {
     Some(format!("the global rule recorded {value} at {}, not {}", clock(time_ms), Site::total_weight()))
 }
 
-/// Returns the acknowledged samples, and those of failed writes that were stored all the same.
+/// Returns the acknowledged samples that no standby's replace, and those of standbys and failed writes that were stored all the same.
 fn expected_series(sent: &SentSamples, stored: &Matrix) -> Vec<WrittenSeries> {
     let series = sent.iter().map(|(labels, samples)| WrittenSeries {
         labels: labels.clone().into_iter().collect(),
         samples: samples
             .iter()
             .filter(|(time_ms, sample)| {
-                sample.acknowledged_ms.is_some() || stored_value(stored, labels, **time_ms).is_some()
+                sample.acknowledged_ms.is_some() && !is_replaced(sent, stored, labels, **time_ms)
+                    || stored_value(stored, labels, **time_ms).is_some()
             })
             .map(|(time_ms, sample)| (*time_ms, sample.value))
             .collect(),
