@@ -78,6 +78,12 @@ impl FloatPrecision {
     }
 }
 
+/// Removes the position from the one warning that both a rate and its sum raise. Evaluated together, they keep the rate's position.
+fn comparable(warning: &str) -> &str {
+    let is_shared = warning.contains("exponential and custom buckets");
+    warning.rsplit_once(" (").filter(|_| is_shared).map_or(warning, |(text, _)| text)
+}
+
 /// Describes the difference, if there is one.
 pub(crate) fn difference(
     query: &str,
@@ -92,7 +98,12 @@ pub(crate) fn difference(
     if let Some(difference) = value_difference(query, &central.value, &pushed.value) {
         return Some(difference);
     }
-    let notes = |result: &QueryResult| (result.warnings.clone(), result.infos.clone());
+    let notes = |result: &QueryResult| {
+        (
+            result.warnings.iter().map(|text| comparable(text).to_owned()).collect::<Vec<_>>(),
+            result.infos.clone(),
+        )
+    };
     (notes(central) != notes(pushed)).then(|| format!("{:?}\nis pushed {:?}", notes(central), notes(pushed)))
 }
 
