@@ -68,7 +68,7 @@ def run(lab: Lab, norn: str) -> None:
     rounds = incident.run_rounds(subject, panels, PARAMETERS)
     incident.report_rounds(cluster.name, rounds, 0)
     alone = rounds[-1].round
-    # Missed evaluations and slow probes are only printed, since other tests share the processors.
+    # Missed evaluations and slow probes are only printed, since the lints share the processors.
     failures = [failure for one in rounds for failure in one.round.list_failures(alone) + one.round.light_errors]
     if not all(answer.points for answer in alone.answers):
         failures.append("a panel is empty")
