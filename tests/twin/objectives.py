@@ -30,6 +30,9 @@ TENANTS = ("shop", "pay")
 PLATFORM = "platform"
 RECORDED = '{__name__=~"slo:.*"}'
 OWN_RECORDED = '{__name__=~"slo:.*", cluster="norn"}'
+# A rule may see a scrape in one shard before the other has it, and then extrapolates two rates a little differently.
+# The ratios of two services are several times further apart.
+TOLERANCE = 0.005
 
 
 def authorize(name: str) -> dict[str, str]:
@@ -143,7 +146,7 @@ class Objectives:
     def find_differences(self, start: int) -> Iterator[str]:
         truth = {series_name(one["metric"]): float(one["value"][1]) for one in self.twin.ask("query", query=RECORDED)["result"]}
         for name, samples in self.read_results(start).items():
-            if any(not math.isclose(float(value), truth.get(name, math.nan)) for _, value in samples):
+            if any(not math.isclose(float(value), truth.get(name, math.nan), rel_tol=TOLERANCE) for _, value in samples):
                 yield f"{name} has {samples}, but Prometheus has {truth.get(name)}"
         # Staleness markers show only in a graph.
         graph = self.norn.ask("query_range", query=f"count({OWN_RECORDED})", start=start, end=time.time(), step=1)
