@@ -1,5 +1,7 @@
 //! Sends one notification: reads its secrets, renders it, confirms that this process may still notify, reads the receiver's
 //! response, and logs the delivery at once. If this process dies before that, the next one sends it again.
+//!
+//! `norn check route --send` takes the same way, through [`DeliveryJob::send`].
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -9,9 +11,12 @@ use std::time::{Duration, Instant};
 use alertmanager::message::NotificationMessage;
 use alertmanager::receivers::{
     self, DeliveryVerdict, HttpExchange, HttpMessage, Integration, OutgoingMessage, ReceiverInput,
+    TemplateRenderer as _,
 };
 use alertmanager_state::{LogEntry, LogKey};
-use config::SecretSource;
+use axum::body::Bytes;
+use config::secrets::SecretTexts;
+use config::{HttpUrl, SecretSource};
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Method};
 use http_client::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
@@ -26,20 +31,41 @@ use crate::setup::NotifierSetup;
 use crate::store::NotifierStore;
 
 /// How long one request may take, unless the receiver says otherwise.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How much of a response is read.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// A notification with everything needed to send it.
-struct DeliveryJob {
-    setup: Arc<NotifierSetup>,
+pub(crate) struct DeliveryJob {
+    pub(crate) setup: Arc<NotifierSetup>,
     /// Indexes into the configuration.
-    receiver: usize,
-    integration: usize,
-    message: NotificationMessage,
-    idempotency_key: String,
-    key: LogKey,
-    now: TimestampMs,
+    pub(crate) receiver: usize,
+    pub(crate) integration: usize,
+    pub(crate) message: NotificationMessage,
+    pub(crate) idempotency_key: String,
+    pub(crate) group_key: String,
+    pub(crate) now: TimestampMs,
+    pub(crate) is_test: bool,
+}
+
+/// What an attempt has done so far. It outlasts an attempt that times out.
+#[derive(Default)]
+pub(crate) struct DeliveryRecord {
+    /// The errors of templates that were replaced by their defaults.
+    pub(crate) template_errors: Vec<String>,
+    /// The keys and passwords of the integration, which a message may hold.
+    pub(crate) keys: SecretTexts,
+    /// Those, and the secrets in the URLs and headers of the requests.
+    pub(crate) secrets: SecretTexts,
+    pub(crate) bodies: Vec<MessageBody>,
+    /// The body of the last response that accepted a request.
+    pub(crate) answer: Vec<u8>,
+}
+
+/// What was handed to a service.
+pub(crate) enum MessageBody {
+    Http(Bytes),
+    Mail(Vec<u8>),
 }
 
 /// Result of one delivery.
@@ -75,15 +101,33 @@ pub(crate) async fn deliver(
     let due = &round.plan.notifications[index];
     let key = due.key.clone();
     let entry = due.entry.clone();
-    let integration = &round.snapshot.setup.config.receivers[due.receiver].integrations[due.integration];
-    let limit = integration.timeout_ms.map_or(TIMEOUT, Duration::from_millis);
-    let mut template_errors = Vec::new();
+    let limit = find_timeout(&round.snapshot.setup, due.receiver, due.integration);
+    let mut record = DeliveryRecord::default();
     let attempt = async {
         // The plan is large, and must not be kept while a receiver hangs.
         let job = off_thread(move || DeliveryJob::new(&round, index, &external_url)).await;
-        send(job, &*store, &mut template_errors).await
+        job.send(store.may_notify(), &mut record).await
     };
-    let outcome = match tokio::time::timeout(limit, AssertUnwindSafe(attempt).catch_unwind()).await {
+    let outcome = within(limit, attempt).await;
+    let took = started.elapsed();
+    let is_logged = matches!(&outcome, DeliveryOutcome::Answered(response) if response.verdict == DeliveryVerdict::Taken)
+        && log.note(key.clone(), entry.clone()).await;
+    DeliveryResult { key, entry, outcome, is_logged, took, template_errors: record.template_errors }
+}
+
+/// Returns how long an attempt of an integration may take.
+pub(crate) fn find_timeout(setup: &NotifierSetup, receiver: usize, integration: usize) -> Duration {
+    setup.config.receivers[receiver].integrations[integration]
+        .timeout_ms
+        .map_or(TIMEOUT, Duration::from_millis)
+}
+
+/// Runs an attempt, and turns its timeout or panic into an outcome.
+pub(crate) async fn within(
+    limit: Duration,
+    attempt: impl Future<Output = DeliveryOutcome>,
+) -> DeliveryOutcome {
+    match tokio::time::timeout(limit, AssertUnwindSafe(attempt).catch_unwind()).await {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(_)) => {
             DeliveryOutcome::Answered(DeliveryVerdict::Busy("internal error: see the log".to_owned()).into())
@@ -92,11 +136,7 @@ pub(crate) async fn deliver(
             let verdict = DeliveryVerdict::Busy(format!("no answer within {} s", limit.as_secs_f64()));
             DeliveryOutcome::Answered(DeliveryResponse { kind: FailureKind::Timeout, ..verdict.into() })
         }
-    };
-    let took = started.elapsed();
-    let is_logged = matches!(&outcome, DeliveryOutcome::Answered(response) if response.verdict == DeliveryVerdict::Taken)
-        && log.note(key.clone(), entry.clone()).await;
-    DeliveryResult { key, entry, outcome, is_logged, took, template_errors }
+    }
 }
 
 /// Keeps the rendering of a large group from delaying other deliveries. A panic continues in the caller.
@@ -123,65 +163,94 @@ impl DeliveryJob {
                 external_url,
             ),
             idempotency_key: due.idempotency_key.clone(),
-            key: due.key.clone(),
+            group_key: due.key.group.to_string(),
             now: TimestampMs::now(),
+            is_test: false,
         }
     }
 
-    /// Returns what to send, and the errors of templates.
-    fn render(
+    /// Returns what to send, and a record with the errors of templates and the keys.
+    pub(crate) fn render(
         mut self,
         secrets: &HashMap<SecretSource, String>,
-    ) -> (Result<OutgoingMessage, alertmanager::MessageError>, Vec<String>) {
+    ) -> (Result<OutgoingMessage, DeliveryVerdict>, DeliveryRecord) {
         let templates = &self.setup.templates;
         let receiver = &self.setup.config.receivers[self.receiver];
         let mut problems = render_route_labels(templates, &receiver.name, &mut self.message, self.now);
+        let renderer = MessageRenderer::new(templates, &receiver.name, &self.message, self.now);
+        let mut keys = SecretTexts::default();
+        for secret in secrets.values() {
+            // Some secrets are templates, such as PagerDuty's key.
+            let rendered = secret.contains("{{").then(|| renderer.text(secret).ok()).flatten();
+            let secret = rendered.as_ref().unwrap_or(secret);
+            // The host of a secret URL stays readable in errors. Its other parts are added with the request.
+            if HttpUrl::parse(secret).is_err() {
+                keys.add(secret);
+            }
+        }
         let errors = TemplateErrors::default();
-        let input = ReceiverInput {
+        let outgoing = receiver.integrations[self.integration].target.build(&ReceiverInput {
             message: &self.message,
-            group_key: &self.key.group,
+            group_key: &self.group_key,
             idempotency_key: &self.idempotency_key,
             sent_at: self.now,
-            renderer: &MessageRenderer::new(templates, &receiver.name, &self.message, self.now)
-                .reporting_to(&errors),
+            renderer: &renderer.reporting_to(&errors),
             secrets,
-            is_test: false,
-        };
-        let parcel = receiver.integrations[self.integration].target.build(&input);
+            is_test: self.is_test,
+        });
         problems.extend(errors.borrow().iter().map(ToString::to_string));
-        (parcel, problems)
+        let outgoing = outgoing.map_err(|error| DeliveryVerdict::from(error).hide(&keys));
+        (
+            outgoing,
+            DeliveryRecord {
+                template_errors: problems,
+                secrets: keys.clone(),
+                keys,
+                ..DeliveryRecord::default()
+            },
+        )
     }
-}
 
-async fn send(
-    job: DeliveryJob,
-    store: &dyn NotifierStore,
-    template_errors: &mut Vec<String>,
-) -> DeliveryOutcome {
-    let setup = Arc::clone(&job.setup);
-    let integration = &setup.config.receivers[job.receiver].integrations[job.integration];
-    let client = &setup.clients[job.receiver][job.integration];
-    let mut secrets = HashMap::new();
-    for source in integration.target.sources() {
-        match http_client::read_source(source).await {
-            Ok(text) => drop(secrets.insert(source.clone(), text)),
-            // The file may be in the middle of being rewritten.
-            Err(error) => return DeliveryOutcome::Answered(DeliveryVerdict::Busy(error.to_string()).into()),
+    /// Makes one attempt. `may_notify` is awaited just before something is sent. The outcome quotes no secret.
+    pub(crate) async fn send(
+        self,
+        may_notify: impl Future<Output = bool>,
+        record: &mut DeliveryRecord,
+    ) -> DeliveryOutcome {
+        let setup = Arc::clone(&self.setup);
+        let integration = &setup.config.receivers[self.receiver].integrations[self.integration];
+        let client = &setup.clients[self.receiver][self.integration];
+        let mut secrets = HashMap::new();
+        for source in integration.target.sources() {
+            match http_client::read_source(source).await {
+                Ok(text) => drop(secrets.insert(source.clone(), text)),
+                // The file may be in the middle of being rewritten.
+                Err(error) => {
+                    return DeliveryOutcome::Answered(DeliveryVerdict::Busy(error.to_string()).into());
+                }
+            }
         }
+        let ((outgoing, rendered), secrets) = off_thread(move || (self.render(&secrets), secrets)).await;
+        *record = rendered;
+        let outgoing = match outgoing {
+            Ok(outgoing) => outgoing,
+            Err(verdict) => return DeliveryOutcome::Answered(verdict.into()),
+        };
+        if !may_notify.await {
+            return DeliveryOutcome::Deposed;
+        }
+        let response: DeliveryResponse = match outgoing {
+            OutgoingMessage::Mail(mail) => {
+                record.bodies.push(MessageBody::Mail(mail.message.clone()));
+                mail::send(&mail, &secrets).await.into()
+            }
+            OutgoingMessage::Http(exchange) => ask_all(client, exchange, &*integration.target, record).await,
+        };
+        DeliveryOutcome::Answered(DeliveryResponse {
+            verdict: response.verdict.hide(&record.secrets),
+            ..response
+        })
     }
-    let ((parcel, errors), secrets) = off_thread(move || (job.render(&secrets), secrets)).await;
-    *template_errors = errors;
-    let parcel = match parcel {
-        Ok(parcel) => parcel,
-        Err(failure) => return DeliveryOutcome::Answered(DeliveryVerdict::from(failure).into()),
-    };
-    if !store.may_notify().await {
-        return DeliveryOutcome::Deposed;
-    }
-    DeliveryOutcome::Answered(match parcel {
-        OutgoingMessage::Mail(mail) => mail::send(&mail, &secrets).await.into(),
-        OutgoingMessage::Http(exchange) => ask_all(client, exchange, &*integration.target).await,
-    })
 }
 
 /// Sends requests one after another, until one fails that the others depend on.
@@ -189,15 +258,16 @@ async fn ask_all(
     client: &Arc<HttpClientSettings>,
     mut exchange: HttpExchange,
     target: &dyn Integration,
+    record: &mut DeliveryRecord,
 ) -> DeliveryResponse {
     let mut session = HttpSession::new(Arc::clone(client));
     let mut refusal = None;
     while !exchange.requests.is_empty() {
-        let mut last_body = Vec::new();
+        record.answer.clear();
         for request in std::mem::take(&mut exchange.requests) {
             let continues_if_refused = request.continues_if_refused;
-            match ask(&mut session, request, target).await {
-                Ok(body) => last_body = body,
+            match ask(&mut session, request, target, record).await {
+                Ok(body) => record.answer = body,
                 Err(response)
                     if continues_if_refused && matches!(response.verdict, DeliveryVerdict::Refused(_)) =>
                 {
@@ -206,7 +276,7 @@ async fn ask_all(
                 Err(response) => return response,
             }
         }
-        exchange = match exchange.advance(&last_body) {
+        exchange = match exchange.advance(&record.answer) {
             Ok(following) => following,
             Err(verdict) => return verdict.into(),
         };
@@ -215,10 +285,11 @@ async fn ask_all(
 }
 
 /// Returns the body of the response, if the request is accepted.
-pub(crate) async fn ask(
+async fn ask(
     session: &mut HttpSession,
     request: HttpMessage,
     target: &dyn Integration,
+    record: &mut DeliveryRecord,
 ) -> Result<Vec<u8>, DeliveryResponse> {
     let mut headers = HeaderMap::new();
     for (name, value) in request.headers {
@@ -231,18 +302,18 @@ pub(crate) async fn ask(
         }
     }
     let method = Method::from_bytes(request.method.as_bytes()).expect("the methods are constants");
-    let outgoing =
-        HttpRequestHead { method, url: &request.url, headers: &headers, body: request.body.into() };
-    let response = match session.send(outgoing).await {
-        Ok(response) => response,
-        Err(error) => return Err(DeliveryVerdict::Busy(without_url(&error)).into()),
-    };
+    let body = Bytes::from(request.body);
+    record.bodies.push(MessageBody::Http(body.clone()));
+    let response = session.send(HttpRequestHead { method, url: &request.url, headers: &headers, body }).await;
+    record.secrets.extend(session.secrets());
+    record.secrets.add_path(&request.url);
+    let response = response.map_err(|error| DeliveryVerdict::Busy(without_url(&error)))?;
     let status = response.status().as_u16();
     let content_type = response.header(http::header::CONTENT_TYPE).to_owned();
     let retry_after = retry_after(response.header(http::header::RETRY_AFTER), TimestampMs::now());
     // The status says enough when the rest cannot be read.
     let body = session.read(response, RESPONSE_BYTES_MAX).await.unwrap_or_default();
-    match receivers::judge(target, status, &content_type, &body).hide_url(&request.url) {
+    match receivers::judge(target, status, &content_type, &body, &record.secrets) {
         DeliveryVerdict::Taken => Ok(body),
         verdict => Err(DeliveryResponse { verdict, kind: FailureKind::from_status(status), retry_after }),
     }

@@ -1,10 +1,10 @@
 //! Tries a setup on one made-up alert, for `norn check route`: its groups, what would mute it, and its messages.
 //!
 //! The planner and the receivers do the work, as for a real alert. Nothing is stored. [`exchange`] shows or sends a message, and
-//! [`redaction`] keeps secrets out of what is shown.
+//! [`format`] makes it readable.
 
 mod exchange;
-mod redaction;
+mod format;
 #[cfg(test)]
 mod tests;
 
@@ -144,7 +144,7 @@ impl NotifierSetup {
                 mute_time_intervals: route.mute_time_intervals.clone(),
                 active_time_intervals: route.active_time_intervals.clone(),
                 muted_by: group.muted_by,
-                deliveries: exchange::try_receiver(self, route.receiver, message, &key, mode).await,
+                deliveries: exchange::try_receiver(self, route.receiver, &message, &key, mode).await,
             });
         }
         groups

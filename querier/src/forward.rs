@@ -315,7 +315,7 @@ impl RequestForwarder {
         let body = if request.method == Method::GET && is_streamed(&reply) {
             relay_body(reply)
         } else {
-            let body = connection.read(reply, RESPONSE_BYTES_MAX).await;
+            let body = connection.read_verbatim(reply, RESPONSE_BYTES_MAX).await;
             let body = body.map_err(|error| self.handle_connection_error(address, error))?;
             if status == StatusCode::BAD_REQUEST && body == TLS_WANTED {
                 // The sender would think that it made a mistake, and drop its samples.

@@ -65,7 +65,7 @@ impl ScrapeTarget {
     /// included: a target with another interval is still the same.
     pub(crate) fn identity_of(labels: &LabelSet, url: &HttpUrl, socket: &str) -> u64 {
         let labels = format!("{:016x}", labels.stable_hash());
-        LabelSet::from_pairs([("labels", labels), ("url", format!("{url}{socket}"))]).stable_hash()
+        LabelSet::from_pairs([("labels", labels), ("url", url.expose() + socket)]).stable_hash()
     }
 
     /// Returns whether two discoveries of a target need the same scrapes.

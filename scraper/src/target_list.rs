@@ -183,7 +183,7 @@ pub(crate) mod tests {
     }
 
     fn urls(list: &TargetList) -> Vec<String> {
-        list.targets.iter().map(|target| format!("{} {}", target.url, target.labels)).collect()
+        list.targets.iter().map(|target| format!("{} {}", target.url.expose(), target.labels)).collect()
     }
 
     #[test]

@@ -23,6 +23,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use config::secrets::SecretTexts;
 use model::TimestampMs;
 use session::LiveMembership;
 use tokio::sync::oneshot;
@@ -212,7 +213,10 @@ impl TargetLoop {
                 (TargetHealth::Up, self.report_left_out_samples(target, counts.left_out))
             }
             Ok(()) => (TargetHealth::Up, String::new()),
-            Err(error) => (TargetHealth::Down, report_failure(&self.shared, target, error).await),
+            Err(error) => (
+                TargetHealth::Down,
+                report_failure(&self.shared, target, &error, &self.client.secrets()).await,
+            ),
         };
         self.status.set(LastScrape { health, error, time_ms, duration_seconds });
         collected.samples.extend(self.report.samples(target, time_ms, health, duration_seconds, counts));
@@ -313,9 +317,15 @@ impl TargetLoop {
 }
 
 /// Counts and logs a failed scrape. Returns the text for the target's status.
-async fn report_failure(shared: &ScraperShared, target: &ScrapeTarget, error: ScraperError) -> String {
-    shared.metrics.count_failure(&error);
-    let reason = error.to_string();
+async fn report_failure(
+    shared: &ScraperShared,
+    target: &ScrapeTarget,
+    error: &ScraperError,
+    secrets: &SecretTexts,
+) -> String {
+    shared.metrics.count_failure(error);
+    // An error of the parser quotes the body, which may quote the request.
+    let reason = secrets.hide(&error.to_string());
     Span::current().record("otel.status_description", &reason);
     debug!(job = target.job.job_name, url = %target.url, error = reason, "scrape failed");
     shared.failures.note(target, &reason).await;

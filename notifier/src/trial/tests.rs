@@ -110,8 +110,8 @@ async fn a_sent_message_is_marked_and_has_an_incident_of_its_own() {
 
     let groups = setup.try_routes(&make_alert(), "", TrialMode::Send).await;
     let [taken, refused] = &groups[0].deliveries[..] else { panic!("{groups:?}") };
-    assert_eq!(taken.answer.as_deref(), Some("seen at <hidden>"));
-    assert_eq!(refused.errors, ["unexpected status code 404: seen at <hidden>"]);
+    assert_eq!(taken.answer.as_deref(), Some("seen at <secret>"));
+    assert_eq!(refused.errors, ["unexpected status code 404: seen at <secret>"]);
     let firing = got.try_recv().expect("a message");
     assert_eq!(firing["groupKey"], r#"{}:{alertname="DiskFull"}:test"#);
     assert_eq!(firing["commonAnnotations"]["summary"], "TEST: ");

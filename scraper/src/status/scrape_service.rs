@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use config::RelabelRule;
+use config::secrets::hide_in_label;
 use model::{LabelSet, MetricMetadata};
 use proto::error::memory_short;
 use proto::scrape::scrape_server::Scrape;
@@ -112,6 +113,14 @@ fn estimate_map_bytes(labels: &LabelSet) -> usize {
     labels.iter().count() * LABEL_BYTES + 2 * labels.as_bytes().len()
 }
 
+/// Returns the labels that a target has before or during relabeling, as they are shown.
+fn hide_secrets(labels: &LabelSet) -> LabelSet {
+    if labels.iter().all(|(name, value)| hide_in_label(name, value) == value) {
+        return labels.clone();
+    }
+    LabelSet::from_pairs(labels.iter().map(|(name, value)| (name, hide_in_label(name, value))))
+}
+
 fn reserve(reservation: &mut MemoryReservation, bytes: usize) -> Result<(), Status> {
     reservation.grow(bytes as u64).map_err(|error| memory_short(error.to_string()))
 }
@@ -123,10 +132,10 @@ fn step(rule: &RelabelRule, step: &RelabelStep) -> WireStep {
         regex: rule.regex.as_str().to_owned(),
         modulus: rule.modulus,
         target_label: rule.target_label.clone(),
-        replacement: rule.replacement.clone(),
+        replacement: hide_in_label(&rule.target_label, &rule.replacement).into_owned(),
         action: rule.action.as_str().to_owned(),
     };
-    let labels = label_map(&step.labels).into_iter().collect();
+    let labels = label_map(&hide_secrets(&step.labels)).into_iter().collect();
     WireStep { rule: Some(rule), labels, keep: step.verdict == RelabelResult::Keep }
 }
 
@@ -139,8 +148,11 @@ impl ScrapeService {
         let mut response = TargetsResponse::default();
         for status in displayed.active.values() {
             if !request.without_active && is_in_pool(&status.target.job.job_name) {
-                let discovered =
-                    if request.without_discovered_labels { LabelSet::empty() } else { status.discovered() };
+                let discovered = if request.without_discovered_labels {
+                    LabelSet::empty()
+                } else {
+                    hide_secrets(&status.discovered())
+                };
                 let label_bytes = estimate_map_bytes(&discovered) + estimate_map_bytes(&status.target.labels);
                 reserve(&mut reservation, ENTRY_BYTES + label_bytes)?;
                 response.active.push(self.active(status, &discovered));
@@ -161,7 +173,7 @@ impl ScrapeService {
         for target in displayed.dropped.iter().filter(|target| is_in_pool(&target.job.job_name)) {
             let is_wanted = request.dropped_limit.is_none_or(|limit| (response.dropped.len() as u64) < limit);
             if is_wanted && listed_bytes < listed_bytes_max {
-                let labels = target.discovered();
+                let labels = hide_secrets(&target.discovered());
                 listed_bytes += labels.as_bytes().len();
                 let label_bytes = if request.reads_packed_labels {
                     2 * labels.as_bytes().len()

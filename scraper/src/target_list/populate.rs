@@ -148,7 +148,7 @@ fn populate(job: &ScrapeJob, origin: TargetOrigin) -> Result<PopulatedTarget, In
         return Err(InvalidTarget::NoAddress);
     }
     if address.contains('/') {
-        return Err(InvalidTarget::Hostname(address));
+        return Err(InvalidTarget::Hostname(config::secrets::hide_in_url(&address).into_owned()));
     }
     let (interval_ms, timeout_ms) = timing(&labels)?;
     let interval_ms = interval_ms.max(config.tenant.as_ref().map_or(0, |tenant| tenant.interval_ms_min));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::secrets::SecretTexts;
 use http::Method;
 use http::header::{
     ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT,
@@ -88,6 +89,11 @@ impl TargetClient {
         let timeout = Duration::from_millis(target.timeout_ms);
         let response = tokio::time::timeout(timeout, self.ask(target)).await;
         response.unwrap_or_else(|_| Err(ScraperError::Timeout { url: target.url.to_string() }))
+    }
+
+    /// Returns the secrets of the last request.
+    pub(crate) fn secrets(&self) -> SecretTexts {
+        self.session.secrets()
     }
 
     async fn ask(&mut self, target: &ScrapeTarget) -> Result<ScrapeResponse, ScraperError> {

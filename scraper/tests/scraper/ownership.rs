@@ -300,9 +300,10 @@ async fn an_edit_that_only_one_scraper_has_loaded_moves_no_target() {
     let second = cluster.scraper("scraper-1", &job_with(&groups)).await;
     until_shared(&cluster, &first, &second).await;
     let before = owned_pods(&cluster, &first).await;
-    let edit = "params: {edit: [b]}, relabel_configs: [{target_label: team, replacement: shop}]";
+    let edit = "params: {module: [b]}, relabel_configs: [{target_label: team, replacement: shop}]";
     first.scraper.reload(jobs(&job_with(&format!("{groups}, {edit}"))), ScrapeDefaults::default());
-    until("the edit", async || urls(&cluster, &first).await.iter().any(|url| url.ends_with("?edit=b"))).await;
+    until("the edit", async || urls(&cluster, &first).await.iter().any(|url| url.ends_with("?module=b")))
+        .await;
     assert_eq!(owned_pods(&cluster, &first).await, before);
 }
 

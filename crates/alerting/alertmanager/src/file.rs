@@ -129,8 +129,8 @@ fn show(mut values: RedactedValue, receivers: &[ReceiverConfig]) -> String {
         RedactedValue::List(receivers.iter().map(|receiver| receiver.redacted.clone()).collect()),
     );
     remove_blanks(&mut values);
-    // Go refuses angle brackets in the password of a URL.
-    values.to_yaml().replace(":<secret>@", ":xxxxx@")
+    // Go refuses angle brackets in the user and the password of a URL.
+    values.to_yaml().replace("<secret>@", "xxxxx@")
 }
 
 fn remove_blanks(value: &mut RedactedValue) {

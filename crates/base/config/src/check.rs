@@ -7,6 +7,7 @@ use crate::Secret;
 use crate::error::{ConfigError, KeyError, TextPosition};
 use crate::nearest::nearest;
 use crate::schema::OpaqueValue;
+use crate::secrets::hide_in_message;
 use crate::units::parse_size_bytes;
 
 /// Text with its position in the file.
@@ -69,7 +70,7 @@ impl ConfigErrors {
 
     /// Notes an error without a position in the file.
     pub fn add(&mut self, path: &KeyPath, message: impl Into<String>) {
-        let message: String = message.into();
+        let message = hide_in_message(&message.into());
         self.errors.push(KeyError { path: path.0.clone(), position: None, message: message.into() });
     }
 
@@ -81,6 +82,8 @@ impl ConfigErrors {
 
     fn add_reason<T>(&mut self, path: &KeyPath, value: &Spanned<T>, message: ErrorReason) {
         let position = Some(TextPosition::from(value.referenced));
+        let shown = hide_in_message(&message.to_string());
+        let message = if shown == message.to_string() { message } else { shown.into() };
         self.errors.push(KeyError { path: path.0.clone(), position, message });
     }
 
@@ -138,8 +141,8 @@ impl ConfigErrors {
     }
 
     /// Notes something that is accepted and should be logged.
-    pub fn warn(&mut self, warning: String) {
-        self.warnings.push(warning);
+    pub fn warn(&mut self, warning: impl Into<String>) {
+        self.warnings.push(hide_in_message(&warning.into()));
     }
 
     /// Removes and returns the warnings.

@@ -5,6 +5,7 @@ mod proxy;
 pub mod sigv4;
 mod tls;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
@@ -16,9 +17,9 @@ pub use self::sigv4::{AwsRole, Sigv4Config};
 pub use self::tls::build as tls_client;
 pub use self::tls::{TlsClient, TlsVersion};
 use crate::ValueSources;
-use crate::check::{ConfigErrors, KeyPath, SecretText, SpannedText, texts};
+use crate::check::{ConfigErrors, KeyPath, SecretText, SpannedText};
 use crate::raw;
-use crate::schema::{Parameters, Section, Spanned};
+use crate::schema::{Section, Spanned};
 
 /// Text that must never be printed or logged.
 #[derive(Clone, PartialEq, Eq, Hash, Default, serde::Deserialize)]
@@ -45,7 +46,7 @@ impl Secret {
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("<secret>")
+        f.write_str(crate::secrets::HIDDEN)
     }
 }
 
@@ -247,7 +248,7 @@ const RESERVED_HEADERS: [&str; 20] = [
 ];
 
 fn headers(
-    raw: Option<Parameters<raw::HttpHeader>>,
+    raw: Option<BTreeMap<String, raw::HttpHeader>>,
     path: &KeyPath,
     base_dir: &Path,
     errors: &mut ConfigErrors,
@@ -263,9 +264,8 @@ fn headers(
         {
             errors.add(path, format!("{} is not the name of a header", quote(&name)));
         }
-        let secrets = header.secrets.into_iter().flatten().map(|secret| secret.value);
-        let inline =
-            texts(header.values).into_iter().map(Secret::new).chain(secrets).map(SecretSource::Inline);
+        let inline = header.values.into_iter().chain(header.secrets).flatten();
+        let inline = inline.map(|secret| SecretSource::Inline(secret.value));
         let files =
             header.files.into_iter().flatten().map(|text| SecretSource::File(base_dir.join(text.value)));
         headers.push((name, inline.chain(files).collect()));

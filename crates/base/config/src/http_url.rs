@@ -4,12 +4,15 @@
 
 use std::fmt;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use model::encoding::URL_ESCAPED;
 pub use model::encoding::escape_query;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use crate::UrlError;
 use crate::http_client::Secret;
+use crate::secrets::hide_in_query;
 
 const PATH_ESCAPED: &AsciiSet = &URL_ESCAPED
     .remove(b'$')
@@ -55,8 +58,8 @@ impl UrlScheme {
     }
 }
 
-/// Validated URL of an HTTP resource.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// Validated URL of an HTTP resource. It is printed without its [secrets](crate::secrets).
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct HttpUrl {
     /// Protocol of the URL.
     pub scheme: UrlScheme,
@@ -82,15 +85,31 @@ impl UrlUser {
         let (name, password) = text.split_once(':').unwrap_or((text, ""));
         Self { name: unescape(name), password: Secret::new(unescape(password)) }
     }
+
+    /// Returns the value of the header that carries the user and the password.
+    pub fn basic_authorization(&self) -> String {
+        format!("Basic {}", STANDARD.encode(format!("{}:{}", self.name, self.password.expose())))
+    }
 }
 
 impl fmt::Display for HttpUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}://{}{}", self.scheme.as_str(), self.address, self.path_and_query)
+        write!(f, "{}://{}{}", self.scheme.as_str(), self.address, hide_in_query(&self.path_and_query))
+    }
+}
+
+impl fmt::Debug for HttpUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
 impl HttpUrl {
+    /// Returns the URL with its whole query and without its user, to be sent or hashed and never logged.
+    pub fn expose(&self) -> String {
+        format!("{}://{}{}", self.scheme.as_str(), self.address, self.path_and_query)
+    }
+
     /// Reads an absolute URL. A fragment is left out, and characters are escaped that a URL may not hold.
     ///
     /// # Errors
@@ -234,7 +253,7 @@ pub(crate) fn unescape_pair(pair: &str) -> (String, String) {
 }
 
 /// Undoes escaping; malformed escapes stay as they are.
-fn unescape(text: &str) -> String {
+pub(crate) fn unescape(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
@@ -311,7 +330,7 @@ mod tests {
             ("/m?a b", "http://a:1/m?a%20b"),
             ("/m?\u{fc}", "http://a:1/m?%C3%BC"),
         ] {
-            let joined = base.join(reference).map(|url| url.to_string());
+            let joined = base.join(reference).map(|url| url.expose());
             assert_eq!(joined.as_deref(), Ok(expected), "{reference}");
         }
         for reference in ["ftp://a/b", "mailto:a", "http://"] {

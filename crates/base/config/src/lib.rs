@@ -37,6 +37,7 @@ pub mod rules;
 pub mod schema;
 mod scrape_config;
 pub mod scrape_types;
+pub mod secrets;
 mod text;
 pub mod tracing;
 pub mod units;

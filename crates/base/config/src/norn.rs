@@ -20,7 +20,7 @@ use crate::objstore::{self, ObjstoreSource};
 use crate::operator::{self, OperatorConfig};
 use crate::relabel::{self, RelabelRule};
 use crate::rules::RuleReads;
-use crate::schema::{Parameters, Section};
+use crate::schema::Section;
 use crate::scrape_types::NameValidation;
 use crate::section;
 pub use blocked_queries::BlockedQuery;
@@ -117,7 +117,7 @@ section! {
         label: SpannedText,
         series: u64,
         series_total: u64,
-        overrides: Parameters<u64>,
+        overrides: BTreeMap<String, u64>,
     }
 }
 
@@ -307,7 +307,7 @@ pub(crate) fn build(
 fn series_limits(raw: SeriesLimitsKeys, path: &KeyPath, errors: &mut ConfigErrors) -> SeriesLimits {
     raw.report(path, errors);
     let series = raw.series.unwrap_or(0);
-    let overrides = raw.overrides.map(|overrides| overrides.0).unwrap_or_default();
+    let overrides = raw.overrides.unwrap_or_default();
     let label = text(raw.label).unwrap_or_default();
     if label.is_empty() && (series > 0 || !overrides.is_empty()) {
         errors.add(&path.key("label"), "missing: name the label whose values have limits, such as namespace");

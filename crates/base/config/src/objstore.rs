@@ -73,8 +73,9 @@ const GROUPS: [&str; 8] = [
     "tls_config",
     "trace",
 ];
-/// Settings that are secret although their names do not say so.
-const SECRETS: [&str; 2] = ["service_account", "storage_connection_string"];
+/// How the names of secret settings end. Their types are known only to the client of the store.
+const SECRET_ENDINGS: [&str; 8] =
+    ["connection_string", "credential", "header", "key", "password", "secret", "service_account", "token"];
 
 impl<'de> Deserialize<'de> for StoreSettings {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -90,10 +91,11 @@ impl YamlValue for StoreSettings {
 
 impl Redact for StoreSettings {
     fn redacted(&self) -> RedactedValue {
-        let mut redacted = crate::redacted::without_credentials(&self.0);
+        let mut redacted = self.0.redacted();
         if let RedactedValue::Mapping(settings) = &mut redacted {
             for (name, value) in settings {
-                if SECRETS.contains(&name.as_str()) {
+                let name = name.to_ascii_lowercase();
+                if SECRET_ENDINGS.iter().any(|ending| name.trim_end_matches('s').ends_with(ending)) {
                     value.hide();
                 }
             }

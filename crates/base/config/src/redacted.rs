@@ -1,18 +1,14 @@
 //! The values of a file as the API shows them. They are made from typed values, so a [`Secret`] is hidden wherever it stands.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
-use std::ops::Range;
 
 use serde::{Serialize, Serializer};
 
 use crate::schema::{Parameters, Section, Spanned};
+use crate::secrets::{HIDDEN, hide_in_label, hide_in_url, is_secret_parameter};
 use crate::{Secret, YamlTree};
-
-/// The text shown in place of a secret, as in Prometheus.
-const HIDDEN: &str = "<secret>";
-/// The last words of the names of [`Parameters`] that are hidden.
-const CREDENTIAL_WORDS: [&str; 7] = ["credential", "header", "key", "password", "secret", "token", "apikey"];
 
 /// A value for display. Secrets count in comparisons, and are never written.
 #[derive(Clone, Default, PartialEq)]
@@ -22,7 +18,7 @@ pub enum RedactedValue {
     Absent,
     /// A flag or a number.
     Scalar(YamlTree),
-    /// Written without the password of a URL in it.
+    /// Written without the secrets of a URL.
     Text(String),
     /// Written as `<secret>`.
     Secret(Secret),
@@ -123,6 +119,14 @@ impl RedactedValue {
         });
     }
 
+    /// Returns what is shown of a value that a label of this name gets, from `static_configs` or by relabeling.
+    fn as_label(&self, name: &str) -> Cow<'_, Self> {
+        match self {
+            Self::Text(text) => Cow::Owned(hide_in_label(name, text).redacted()),
+            other => Cow::Borrowed(other),
+        }
+    }
+
     fn for_each_leaf(&mut self, visit: &mut dyn FnMut(&mut Self)) {
         match self {
             Self::List(items) => items.iter_mut().for_each(|item| item.for_each_leaf(visit)),
@@ -138,14 +142,22 @@ impl Serialize for RedactedValue {
         match self {
             Self::Absent => serializer.serialize_unit(),
             Self::Scalar(value) => value.serialize(serializer),
-            Self::Text(text) => serializer.serialize_str(&without_password(text)),
+            Self::Text(text) => serializer.serialize_str(&hide_in_url(text)),
             Self::Secret(_) => serializer.serialize_str(HIDDEN),
             Self::List(items) => items.serialize(serializer),
-            Self::Mapping(entries) => entries.serialize(serializer),
+            Self::Mapping(entries) => {
+                serializer.collect_map(entries.iter().map(|(name, value)| (name, value.as_label(name))))
+            }
             Self::Section(entries) => {
                 // The serializer needs the length in advance to write `{}`.
                 let given: Vec<_> = entries.iter().filter(|(_, value)| *value != Self::Absent).collect();
-                serializer.collect_map(given.into_iter().map(|(key, value)| (key, value)))
+                let label_of = |key: &str| match self.at("target_label") {
+                    Some(Self::Text(label)) if key == "replacement" => label.as_str(),
+                    _ if key == "metrics_path" => "__metrics_path__",
+                    _ => "",
+                };
+                serializer
+                    .collect_map(given.into_iter().map(|(key, value)| (key, value.as_label(label_of(key)))))
             }
         }
     }
@@ -184,7 +196,7 @@ show! {
     Vec<T> where T: Redact => |items| RedactedValue::List(items.iter().map(T::redacted).collect()),
     BTreeMap<String, T> where T: Redact =>
         |entries| RedactedValue::Mapping(entries.iter().map(|(name, value)| (name.clone(), value.redacted())).collect()),
-    Parameters<T> where T: Redact => |parameters| without_credentials(&parameters.0),
+    Parameters<T> where T: Redact => |parameters| hide_parameters(&parameters.0),
     YamlTree => |tree| match tree {
         YamlTree::Text(text) => text.redacted(),
         YamlTree::List(items) => items.redacted(),
@@ -193,32 +205,16 @@ show! {
     },
 }
 
-/// Shows values whose names no schema knows, as described for [`Parameters`].
-pub(crate) fn without_credentials(entries: &BTreeMap<String, impl Redact>) -> RedactedValue {
+fn hide_parameters(parameters: &BTreeMap<String, impl Redact>) -> RedactedValue {
     let mut redacted = BTreeMap::new();
-    for (name, value) in entries {
+    for (name, value) in parameters {
         let mut value = value.redacted();
-        let word = name.rsplit(['_', '-']).next().unwrap_or_default().to_ascii_lowercase();
-        if CREDENTIAL_WORDS.contains(&word.trim_end_matches('s')) {
-            value.hide();
-        }
+        value.for_each_leaf(&mut |leaf| {
+            if matches!(leaf, RedactedValue::Text(text) if is_secret_parameter(name, text)) {
+                leaf.hide();
+            }
+        });
         redacted.insert(name.clone(), value);
     }
     RedactedValue::Mapping(redacted)
-}
-
-/// Returns the position of the password in a URL, if it has one.
-fn password(url: &str) -> Option<Range<usize>> {
-    let start = url.find("://")? + 3;
-    let authority = url[start..].split(['/', '?', '#']).next()?;
-    let user = &authority[..authority.rfind('@')?];
-    Some(start + user.find(':')? + 1..start + user.len())
-}
-
-/// Returns a URL without its password.
-pub fn without_password(url: &str) -> String {
-    match password(url) {
-        Some(range) => format!("{}{HIDDEN}{}", &url[..range.start], &url[range.end..]),
-        None => url.to_owned(),
-    }
 }

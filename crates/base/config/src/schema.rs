@@ -16,7 +16,7 @@ pub use self::value::{Parameters, YamlValue, name_of, read_field};
 pub use crate::check::{ConfigErrors, KeyPath, SecretText, SpannedText, given, texts};
 pub use crate::labels::{RawLabels, check as check_labels};
 pub use crate::raw::{File, HttpKeys, Sigv4, TlsConfig};
-pub use crate::redacted::{Redact, RedactedValue, without_password};
+pub use crate::redacted::{Redact, RedactedValue};
 pub use crate::rules::patterns;
 pub use crate::yaml::{FileKind, ValueReader, read_file};
 

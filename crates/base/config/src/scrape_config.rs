@@ -308,7 +308,7 @@ fn metrics_path(
     let (path, query) = text.split_once('?').unwrap_or((&text, ""));
     let params: Vec<_> = query.split('&').filter(|pair| !pair.is_empty()).map(unescape_pair).collect();
     if !params.is_empty() {
-        errors.warn(format!("{key_path}: {query:?} is sent as parameters, write it under params"));
+        errors.warn(format!("{key_path}: its query is sent as parameters, write it under params"));
     }
     let slash = if path.is_empty() || path.starts_with('/') { "" } else { "/" };
     (format!("{slash}{path}"), params)

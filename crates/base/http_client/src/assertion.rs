@@ -30,7 +30,7 @@ pub(crate) fn signed(
 ) -> Result<String, SigningKeyError> {
     let now = TimestampMs::now().whole_seconds();
     let audience = match assertion.audience.as_str() {
-        "" => from.token_url.to_string(),
+        "" => from.token_url.expose(),
         audience => audience.to_owned(),
     };
     let mut claims = json!({

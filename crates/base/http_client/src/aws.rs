@@ -18,6 +18,8 @@ use url::{Position, Url};
 use crate::session::PendingRequest;
 use crate::{HttpClientError, HttpClientSettings, HttpRequestHead, HttpSession};
 
+/// The header with the token of temporary credentials.
+pub(crate) const SESSION_TOKEN: &str = "x-amz-security-token";
 /// The longest response of STS that is read.
 const STS_RESPONSE_BYTES_MAX: usize = 1 << 20;
 
@@ -139,7 +141,7 @@ fn sign(
     if in_headers.iter().any(|text| HeaderValue::from_str(text).is_err()) {
         return Err(SigningError::ControlCharacters);
     }
-    let mut parsed = Url::parse(&request.url.to_string())?;
+    let mut parsed = Url::parse(&request.url.expose())?;
     // AWS verifies the path without repeated slashes, which are common where a workspace's URL ends with one.
     let mut path = parsed.path().to_owned();
     while path.contains("//") {
@@ -152,7 +154,7 @@ fn sign(
     let authorizer = AwsAuthorizer::new(credential, service, region);
     authorizer.try_authorize(&mut signed, None)?;
     let mut headers = signed.into_parts().0.headers;
-    for secret in [AUTHORIZATION.as_str(), "x-amz-security-token"] {
+    for secret in [AUTHORIZATION.as_str(), SESSION_TOKEN] {
         headers.get_mut(secret).into_iter().for_each(|value| value.set_sensitive(true));
     }
     // The host is signed in lower case and without a default port, so it must be sent like that.
@@ -182,7 +184,7 @@ mod tests {
     fn host_and_path_are_sent_as_they_are_signed() {
         let head = signed("https://Example.ORG:443/ws-1//api/v1/remote_write?a=b", "k").expect("signed");
         assert_eq!(head.headers[HOST], "example.org");
-        assert_eq!(head.url.to_string(), "https://Example.ORG:443/ws-1/api/v1/remote_write?a=b");
+        assert_eq!(head.url.expose(), "https://Example.ORG:443/ws-1/api/v1/remote_write?a=b");
     }
 
     #[test]

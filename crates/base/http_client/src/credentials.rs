@@ -39,8 +39,7 @@ pub(crate) fn basic(username: &str, password: &str) -> String {
 
 /// Returns the header value for the user that a URL names.
 pub(crate) fn from_user(user: &UrlUser) -> HeaderValue {
-    let text = basic(&user.name, user.password.expose());
-    let mut value = HeaderValue::from_str(&text).expect("base 64 is ASCII");
+    let mut value = HeaderValue::from_str(&user.basic_authorization()).expect("base 64 is ASCII");
     value.set_sensitive(true);
     value
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use config::http_client::OauthConfig;
 use config::http_url::escape_query;
+use config::secrets::SecretTexts;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use model::{ErrorCause, ErrorReason};
@@ -21,6 +22,8 @@ use crate::{HttpClientError, HttpRequestHead, HttpSession};
 const SPARE: Duration = Duration::from_secs(10);
 /// How long even a refused token is used, so that a server which refuses all of them does not flood the token server.
 const REFUSED_AGE_MAX: Duration = Duration::from_secs(10);
+/// The fields of the form that a refusal may quote.
+const PUBLIC_FIELDS: [&str; 3] = ["client_id", "grant_type", "scope"];
 /// The longest response that is read.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
@@ -69,11 +72,11 @@ pub(crate) async fn record_refusal(client: &HttpClientSettings, now: Instant) {
     client.token.lock().await.take_if(|token| now >= token.issued_at + REFUSED_AGE_MAX);
 }
 
-/// Response of the token server, with any status.
-type TokenReply = (StatusCode, Vec<u8>);
+/// Response of the token server, with any status, and the secrets that it may quote.
+type TokenReply = (StatusCode, Vec<u8>, SecretTexts);
 
 async fn ask(from: &OauthConfig, secret: String) -> Result<AccessToken, HttpClientError> {
-    let (status, text) = match &from.assertion {
+    let (status, text, secrets) = match &from.assertion {
         Some(assertion) => {
             let signed = signed(assertion, from, &secret).map_err(token_error)?;
             let grant = "urn:ietf:params:oauth:grant-type:jwt-bearer";
@@ -95,28 +98,26 @@ async fn ask(from: &OauthConfig, secret: String) -> Result<AccessToken, HttpClie
         }
     };
     if !status.is_success() {
-        return Err(token_error(format!("{status}: {}", String::from_utf8_lossy(&text))));
+        return Err(token_error(format!("{status}: {}", secrets.hide(&String::from_utf8_lossy(&text)))));
     }
     parse_token(&text, secret, Instant::now())
+        .map_err(|reason| token_error(secrets.hide(&reason.to_string())))
 }
 
 /// Reads a token as leniently as Go does: from JSON or a form, with numbers as text, and with `null` for what is absent.
-fn parse_token(body: &[u8], secret: String, now: Instant) -> Result<AccessToken, HttpClientError> {
+fn parse_token(body: &[u8], secret: String, now: Instant) -> Result<AccessToken, ErrorCause> {
     let body = body.trim_ascii();
     let fields: Value = if body.starts_with(b"{") {
-        let fields: Map<String, Value> = serde_json::from_slice(body).map_err(token_error)?;
+        let fields: Map<String, Value> = serde_json::from_slice(body)?;
         fields.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect()
     } else {
         url::form_urlencoded::parse(body).into_owned().collect()
     };
     let text = |name: &str| fields[name].as_str().filter(|text| !text.is_empty());
     if let Some(code) = text("error") {
-        return Err(token_error(format!(
-            "{code}: {}",
-            text("error_description").unwrap_or("no description")
-        )));
+        return Err(format!("{code}: {}", text("error_description").unwrap_or("no description")).into());
     }
-    let token = text("access_token").ok_or_else(|| token_error("the response has no access_token"))?;
+    let token = text("access_token").ok_or("the response has no access_token")?;
     let scheme =
         text("token_type").filter(|scheme| !scheme.eq_ignore_ascii_case("bearer")).unwrap_or("Bearer");
     let lifetime_seconds = fields["expires_in"].as_f64().or_else(|| text("expires_in")?.parse().ok());
@@ -148,9 +149,15 @@ async fn exchange(
     let is_replaced = |name: &str| from.endpoint_params.iter().any(|(given, _)| given == name);
     let own = parameters.iter().copied().chain(scope).filter(|(name, _)| !is_replaced(name));
     let given = from.endpoint_params.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    let pairs =
-        own.chain(given).map(|(name, value)| format!("{}={}", escape_query(name), escape_query(value)));
-    let body = Bytes::from(pairs.collect::<Vec<_>>().join("&"));
+    let mut secrets = SecretTexts::default();
+    let mut pairs = Vec::new();
+    for (name, value) in own.chain(given) {
+        if !PUBLIC_FIELDS.contains(&name) {
+            secrets.add(value);
+        }
+        pairs.push(format!("{}={}", escape_query(name), escape_query(value)));
+    }
+    let body = Bytes::from(pairs.join("&"));
     let kind = HeaderValue::from_static("application/x-www-form-urlencoded");
     let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, kind)]);
     if let Some(who) = authorization {
@@ -160,7 +167,8 @@ async fn exchange(
     let request = HttpRequestHead { method: Method::POST, url: &from.token_url, headers: &headers, body };
     let response = session.send(request).await?;
     let status = response.status();
-    Ok((status, session.read(response, RESPONSE_BYTES_MAX).await?))
+    secrets.extend(session.secrets());
+    Ok((status, session.read(response, RESPONSE_BYTES_MAX).await?, secrets))
 }
 
 #[cfg(test)]

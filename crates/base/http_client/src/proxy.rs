@@ -6,7 +6,6 @@ use config::http_client::ProxyConfig;
 use config::{HttpUrl, UrlScheme};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::credentials::basic;
 use crate::error::ConnectError;
 
 /// The longest response to a request for a tunnel.
@@ -78,7 +77,7 @@ pub(crate) async fn tunnel(
 ) -> Result<(), ConnectError> {
     let mut request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n");
     if let Some(user) = &proxy.user {
-        request.push_str(&format!("Proxy-Authorization: {}\r\n", basic(&user.name, user.password.expose())));
+        request.push_str(&format!("Proxy-Authorization: {}\r\n", user.basic_authorization()));
     }
     for (name, values) in &config.connect_headers {
         for value in values {

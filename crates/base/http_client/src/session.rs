@@ -2,12 +2,16 @@
 //!
 //! A connection is reused only after its response was read to the end; any interruption closes it. So do the statuses
 //! 401, 403 and 5xx, a change of the TLS files, and its age.
+//!
+//! Servers quote requests when they refuse them. So errors, and the body of a response with an error status, come without the
+//! secrets of the request. Whoever shows a part of any other response hides [`HttpSession::secrets`] in it.
 
 use std::io::Read;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use config::HttpUrl;
+use config::secrets::SecretTexts;
 use flate2::read::MultiGzDecoder;
 use futures::future::BoxFuture;
 use http::header::{
@@ -20,7 +24,7 @@ use model::ErrorReason;
 use service::chain;
 use tokio::sync::watch;
 
-use crate::aws::AwsSigner;
+use crate::aws::{AwsSigner, SESSION_TOKEN};
 use crate::client::HttpClientSettings;
 use crate::connect::ClientConnection;
 use crate::{HttpClientError, credentials};
@@ -56,12 +60,34 @@ pub struct HttpSession {
     client: Arc<HttpClientSettings>,
     pub(crate) kept: Option<ClientConnection>,
     receipt: Option<watch::Sender<bool>>,
+    /// Those in the URL and the headers of the last request.
+    secrets: SecretTexts,
 }
 
 impl HttpSession {
     /// Makes a session without a connection.
     pub fn new(client: Arc<HttpClientSettings>) -> Self {
-        Self { client, kept: None, receipt: None }
+        Self { client, kept: None, receipt: None, secrets: SecretTexts::default() }
+    }
+
+    /// Returns the secrets of the last request, except those in its body.
+    pub fn secrets(&self) -> SecretTexts {
+        let mut secrets = self.secrets.clone();
+        let proxy = &self.client.config.proxy;
+        proxy.http.iter().chain(&proxy.https).for_each(|url| secrets.add_url(url));
+        for (name, values) in &proxy.connect_headers {
+            values.iter().for_each(|value| secrets.add_header(name, value.expose().as_bytes()));
+        }
+        secrets
+    }
+
+    /// A redirect may have a secret in its path, and a proxy in its refusal.
+    fn hide_secrets(&self, error: HttpClientError) -> HttpClientError {
+        let HttpClientError::Request { method, url, reason } = error else { return error };
+        let secrets = self.secrets();
+        let shown = secrets.hide(&reason.to_string());
+        let reason = if shown == reason.to_string() { reason } else { shown.into() };
+        HttpClientError::Request { method, url: secrets.hide(&url), reason }
     }
 
     /// Sets `receipt` to true when a server begins to read the body of a later request (`100 Continue`). The body is sent
@@ -87,7 +113,8 @@ impl HttpSession {
     pub async fn send(&mut self, request: HttpRequestHead<'_>) -> Result<HttpResponse, HttpClientError> {
         let authorization = credentials::authorization(&self.client).await?;
         let client = Arc::clone(&self.client);
-        let response = self.send_with(request, authorization, client.signer.as_ref()).await?;
+        let response = self.send_with(request, authorization, client.signer.as_ref()).await;
+        let response = response.map_err(|error| self.hide_secrets(error))?;
         if response.status() == StatusCode::UNAUTHORIZED {
             crate::oauth2::record_refusal(&client, std::time::Instant::now()).await;
         }
@@ -115,6 +142,11 @@ impl HttpSession {
             if let Some(authorization) = authorization {
                 own_headers.insert(AUTHORIZATION, authorization);
             }
+            self.secrets = SecretTexts::default();
+            self.secrets.add_url(request.url);
+            own_headers
+                .iter()
+                .for_each(|(name, value)| self.secrets.add_header(name.as_str(), value.as_bytes()));
             let mut headers = &own_headers;
             let mut url = request.url.clone();
             for _ in 0..=REDIRECTS_MAX {
@@ -152,6 +184,9 @@ impl HttpSession {
             .sign(requested)
             .await
             .map_err(|error| failed(requested.method, requested.url, ErrorReason::from_cause(error)))?;
+        if let Some(token) = signed.headers.get(SESSION_TOKEN) {
+            self.secrets.add_header(SESSION_TOKEN, token.as_bytes());
+        }
         self.send_once(PendingRequest { url: &signed.url, headers: &signed.headers, ..requested }).await
     }
 
@@ -183,7 +218,17 @@ impl HttpSession {
     ///
     /// # Errors
     /// When the connection breaks, or the rest is longer than `limit` bytes.
-    pub async fn read(
+    pub async fn read(&mut self, response: HttpResponse, limit: usize) -> Result<Vec<u8>, HttpClientError> {
+        let is_success = response.status().is_success();
+        let body = self.read_verbatim(response, limit).await?;
+        Ok(if is_success { body } else { self.secrets().hide_in_bytes(&body) })
+    }
+
+    /// As [`read`](Self::read), and hides nothing: for an answer that goes only to the author of the request.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub async fn read_verbatim(
         &mut self,
         mut response: HttpResponse,
         limit: usize,
@@ -281,8 +326,7 @@ impl PendingRequest<'_> {
     fn request(&self, connection: &ClientConnection) -> Result<Request<Full<Bytes>>, HttpClientError> {
         let to_error =
             |error: http::Error| HttpClientError::BadRequest(ErrorReason::with_context(self.url, error));
-        let target =
-            if connection.takes_urls { self.url.to_string() } else { self.url.path_and_query.clone() };
+        let target = if connection.takes_urls { self.url.expose() } else { self.url.path_and_query.clone() };
         let request = Request::builder().method(self.method).uri(target).header(HOST, &self.url.address);
         let mut request = request.body(Full::new(self.body.clone())).map_err(to_error)?;
         let headers = request.headers_mut();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use config::secrets::SecretTexts;
 use config::{HttpUrl, TracingConfig, TracingProtocol};
 use http::header::{HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use http::{Request, Response, Uri};
@@ -36,8 +37,9 @@ pub(crate) enum SpanExportError {
     Timeout,
     #[error(transparent)]
     Connection(Arc<HttpClientError>),
-    #[error(transparent)]
-    Exporter(OTelSdkError),
+    /// The exporter's text without secrets, since it quotes the collector's answer and the URL.
+    #[error("{0}")]
+    Exporter(String),
     #[error(transparent)]
     Renewal(ExporterBuildError),
 }
@@ -81,7 +83,7 @@ impl SpanCollector {
                 let mut builder = SpanExporter::builder()
                     .with_http()
                     .with_protocol(Protocol::HttpBinary)
-                    .with_endpoint(url.to_string());
+                    .with_endpoint(url.expose());
                 if tracing.is_compressed {
                     builder = builder.with_compression(Compression::Gzip);
                 }
@@ -115,8 +117,15 @@ impl SpanCollector {
         let sent = sent.map_err(|_| SpanExportError::Timeout)?;
         sent.map_err(|error| match failure {
             Some(failure) => SpanExportError::Connection(failure),
-            None => SpanExportError::Exporter(error),
+            None => SpanExportError::Exporter(self.hide_secrets(&error)),
         })
+    }
+
+    fn hide_secrets(&self, error: &OTelSdkError) -> String {
+        let mut secrets = SecretTexts::default();
+        secrets.add_url(&self.tracing.collector);
+        self.tracing.span_headers.iter().for_each(|(name, value)| secrets.add_header(name, value.as_bytes()));
+        secrets.hide(&error.to_string())
     }
 }
 

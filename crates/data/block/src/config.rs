@@ -11,6 +11,7 @@ mod body;
 mod client;
 mod gcs;
 mod keys;
+mod refusal;
 mod region;
 mod response;
 mod s3;

@@ -13,6 +13,7 @@ use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use config::http_url::escape_query;
 use config::schema::Section;
+use config::secrets::SecretTexts;
 use config::{HttpClient, HttpUrl};
 use http::header::{ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use http::{Method, StatusCode};
@@ -110,6 +111,10 @@ impl<P: Clone> ListDiscoverer<P> {
 }
 
 impl<P: ListProvider> PeriodicDiscoverer for ListDiscoverer<P> {
+    fn secrets(&self) -> SecretTexts {
+        self.client.session.secrets()
+    }
+
     fn interval(&self) -> Duration {
         Duration::from_millis(self.list.refresh_interval_ms)
     }

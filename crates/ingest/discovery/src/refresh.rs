@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use config::secrets::SecretTexts;
 use service::chain;
 
 use crate::group::TargetGroup;
@@ -33,6 +34,11 @@ pub(crate) trait PeriodicDiscoverer {
     /// # Errors
     /// The reason, when the whole search fails.
     fn discover(&mut self) -> impl Future<Output = anyhow::Result<FoundParts>> + Send;
+
+    /// Returns the secrets of its last requests. The error about an answer that cannot be parsed may quote them.
+    fn secrets(&self) -> SecretTexts {
+        SecretTexts::default()
+    }
 }
 
 /// Returns groups that are found together or not at all.
@@ -63,10 +69,11 @@ pub(crate) async fn refresh(mut discoverer: impl PeriodicDiscoverer, sink: &mut 
         ticks.tick().await;
         match tokio::time::timeout(timeout, discoverer.discover()).await {
             Ok(Ok(parts)) => {
-                let error = replace(&mut known, parts).map(|error| chain(&*error));
+                let error =
+                    replace(&mut known, parts).map(|error| discoverer.secrets().hide(&chain(&*error)));
                 sink.publish(known.values().flatten().cloned().collect(), error.as_deref());
             }
-            Ok(Err(error)) => sink.failed(&chain(&*error)),
+            Ok(Err(error)) => sink.failed(&discoverer.secrets().hide(&chain(&*error))),
             Err(_) if timeout == discoverer.interval() => sink.failed(TOO_SLOW),
             Err(_) => sink.failed(&format!("no answer within {} s", timeout.as_secs_f64())),
         }

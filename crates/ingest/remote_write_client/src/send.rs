@@ -104,7 +104,7 @@ impl RemoteSender {
         let body = String::from_utf8_lossy(&text);
         let is_out_of_order = !body.is_empty()
             && body.lines().all(|line| line.contains("out of order") || line.contains("out-of-order"));
-        let text = summarize(&body).to_owned();
+        let text = session.secrets().hide(summarize(&body));
         Ok(WriteResponse { status, after, written: sum_of_written(&written), is_page, is_out_of_order, text })
     }
 }

@@ -148,7 +148,7 @@ impl ServerAddress {
         };
         let (mut session, response) = sent.map_err(failed)?;
         let status = response.status();
-        let body = session.read(response, RESPONSE_BYTES_MAX).await.map_err(failed)?;
+        let body = session.read_verbatim(response, RESPONSE_BYTES_MAX).await.map_err(failed)?;
         if status.is_success() {
             return Ok(body);
         }

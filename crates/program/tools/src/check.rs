@@ -8,8 +8,10 @@ mod route;
 mod samples;
 pub(crate) mod tenants;
 
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 
+use config::secrets::hide_in_label;
 use scrape::lint::LintedExposition;
 use serde_json::{Value, json};
 use server::client::ServerAddress;
@@ -95,7 +97,9 @@ fn discovery(flags: &CheckSdFlags) -> Result<(), FatalError> {
         runtime.map_err(|error| FatalError::failed(format!("cannot start the runtime: {error}")))?;
     let (found, failed) = runtime.block_on(scraper::check_discovery(jobs.swap_remove(job), flags.timeout));
     let print = |target: &scraper::CheckedTarget| {
-        let mut object = json!({"discoveredLabels": target.discovered, "labels": target.labels});
+        let discovered: BTreeMap<_, _> =
+            target.discovered.iter().map(|(name, value)| (name, hide_in_label(name, value))).collect();
+        let mut object = json!({"discoveredLabels": discovered, "labels": target.labels});
         if let Some(error) = &target.error {
             object["error"] = json!(error);
         }

@@ -153,7 +153,9 @@ impl ReadServer {
         }
         let found = response::read(&mut response, self.config.message_bytes_max, memory).await;
         let found = found.map_err(|failure| match failure {
-            ReadFailure::Response(reason) => ReadFailure::Response(format!("{url}: {reason}")),
+            ReadFailure::Response(reason) => {
+                ReadFailure::Response(format!("{url}: {}", session.secrets().hide(&reason)))
+            }
             limit => limit,
         })?;
         session.keep(response);

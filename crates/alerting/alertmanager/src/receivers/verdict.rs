@@ -1,17 +1,12 @@
 //! Interprets the response of a receiver.
 
-use config::HttpUrl;
-use percent_encoding::percent_decode_str;
+use config::secrets::SecretTexts;
 
 use super::Integration;
 use crate::MessageError;
 
 /// How much of a response is shown.
 pub(super) const DISPLAYED_CHARACTERS_MAX: usize = 512;
-/// From this length on, a word of a URL is taken for a secret wherever it appears.
-const SECRET_BYTES_MIN: usize = 8;
-/// Stands for a part of a URL.
-const HIDDEN: &str = "<hidden>";
 
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,51 +20,14 @@ pub enum DeliveryVerdict {
 }
 
 impl DeliveryVerdict {
-    /// Hides what the reason repeats of the request's path and query. Many services have their secret there, and servers
-    /// quote it in errors.
-    pub fn hide_url(self, url: &HttpUrl) -> Self {
+    /// Hides what the reason quotes of these secrets.
+    pub fn hide(self, secrets: &SecretTexts) -> Self {
         match self {
             Self::Taken => Self::Taken,
-            Self::Busy(reason) => Self::Busy(hide_parts(reason, &url.path_and_query)),
-            Self::Refused(reason) => Self::Refused(hide_parts(reason, &url.path_and_query)),
+            Self::Busy(reason) => Self::Busy(secrets.hide(&reason)),
+            Self::Refused(reason) => Self::Refused(secrets.hide(&reason)),
         }
     }
-}
-
-fn hide_parts(mut reason: String, path_and_query: &str) -> String {
-    let decoded = percent_decode_str(path_and_query).decode_utf8_lossy();
-    let mut parts = list_parts(path_and_query);
-    parts.extend(list_parts(&decoded));
-    parts.sort_by_key(|part| std::cmp::Reverse(part.len()));
-    for part in &parts {
-        reason = reason.replace(*part, HIDDEN);
-    }
-    // A long response was cut, perhaps within a secret.
-    if reason.len() >= DISPLAYED_CHARACTERS_MAX / 2 {
-        let kept_bytes = reason.trim_end_matches(is_in_word).len();
-        let last_word = &reason[kept_bytes..];
-        if !last_word.is_empty() && parts.iter().any(|part| part.contains(last_word)) {
-            reason.replace_range(kept_bytes.., HIDDEN);
-        }
-    }
-    reason
-}
-
-/// Returns the path, each parameter, and the long words in both: a server may escape what lies between the words.
-fn list_parts(path_and_query: &str) -> Vec<&str> {
-    let (path, query) = path_and_query.split_once('?').unwrap_or((path_and_query, ""));
-    let mut parts = Vec::new();
-    for part in query.split('&').chain([path]).filter(|part| part.len() > 1) {
-        parts.push(part);
-        let value = part.split_once('=').filter(|_| part != path).map_or(part, |(_, value)| value);
-        let words = value.split(|character: char| !is_in_word(character));
-        parts.extend(words.filter(|word| word.len() >= SECRET_BYTES_MIN));
-    }
-    parts
-}
-
-fn is_in_word(character: char) -> bool {
-    character.is_ascii_alphanumeric() || matches!(character, '-' | '_')
 }
 
 impl From<MessageError> for DeliveryVerdict {
@@ -78,10 +36,17 @@ impl From<MessageError> for DeliveryVerdict {
     }
 }
 
-/// Interprets a receiver's response.
-pub fn judge(target: &dyn Integration, status: u16, content_type: &str, body: &[u8]) -> DeliveryVerdict {
+/// Interprets a receiver's response to a request with these secrets.
+pub fn judge(
+    target: &dyn Integration,
+    status: u16,
+    content_type: &str,
+    body: &[u8],
+    secrets: &SecretTexts,
+) -> DeliveryVerdict {
+    // They are hidden first, since the cut could leave too little of one to recognise it.
     let displayed: String =
-        String::from_utf8_lossy(body).trim().chars().take(DISPLAYED_CHARACTERS_MAX).collect();
+        secrets.hide(&String::from_utf8_lossy(body)).trim().chars().take(DISPLAYED_CHARACTERS_MAX).collect();
     if status / 100 == 2 {
         return target.judge_success(content_type, body, &displayed);
     }
@@ -98,8 +63,14 @@ pub fn judge(target: &dyn Integration, status: u16, content_type: &str, body: &[
 
 #[cfg(test)]
 mod tests {
+    use config::HttpUrl;
+
     use super::*;
     use crate::receivers::tests::integrations;
+
+    fn judge(target: &dyn Integration, status: u16, content_type: &str, body: &[u8]) -> DeliveryVerdict {
+        super::judge(target, status, content_type, body, &SecretTexts::default())
+    }
 
     #[test]
     fn responses() {
@@ -137,7 +108,10 @@ mod tests {
             ("/a/MARKER-12345", cut.as_str()),
         ] {
             let url = HttpUrl::parse(&format!("http://a{path}")).expect("a URL");
-            let verdict = judge(&*integrations()[0].target, 400, "", body.as_bytes()).hide_url(&url);
+            let mut secrets = SecretTexts::default();
+            secrets.add_url(&url);
+            secrets.add_path(&url);
+            let verdict = super::judge(&*integrations()[0].target, 400, "", body.as_bytes(), &secrets);
             let shown = format!("{verdict:?}");
             assert!(shown.contains("400: Cannot") && !shown.contains("MARK"), "{shown}");
         }

@@ -21,7 +21,7 @@ section! {
         no_proxy: SpannedText,
         proxy_from_environment: bool,
         proxy_connect_header: BTreeMap<String, Vec<SecretText>>,
-        http_headers: Parameters<HttpHeader>,
+        http_headers: BTreeMap<String, HttpHeader>,
     }
 }
 
@@ -99,7 +99,7 @@ section! {
 section! {
     /// One of `http_headers`.
     HttpHeader {
-        values: Vec<SpannedText>,
+        values: Vec<SecretText>,
         secrets: Vec<SecretText>,
         files: Vec<SpannedText>,
     }

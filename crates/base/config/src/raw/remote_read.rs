@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::{HttpKeys, section};
 use crate::check::{SecretText, SpannedText};
-use crate::schema::Parameters;
 
 section! {
     /// A server that is asked for samples.
@@ -16,7 +15,7 @@ section! {
             chunked_read_limit: u64,
             headers: BTreeMap<String, SecretText>,
             read_recent: bool,
-            required_matchers: Parameters<SpannedText>,
+            required_matchers: BTreeMap<String, SpannedText>,
             filter_external_labels: bool,
         }
         shared { http: HttpKeys, }

@@ -29,8 +29,7 @@ pub fn read_field<T: YamlValue, F: From<T>>(value: &mut dyn ValueReader, field: 
     }
 }
 
-/// Values under names that the user chooses, like URL parameters. No type can say which of them are secret, so those with a
-/// name like `api_key` or `token` are hidden.
+/// The parameters of a URL or a form. They are shown by [the rule](crate::secrets) for those of a URL.
 #[derive(Clone, Debug)]
 pub struct Parameters<T>(pub(crate) BTreeMap<String, T>);
 

@@ -316,9 +316,11 @@ fn no_key_shows_a_secret() {
     for path in AllKeys::paths("") {
         let key = path.rsplit('.').next().expect("a key");
         let is_secret = SECRETS.contains(&key);
-        let text = if is_secret { "MARKER" } else { "'http://u:MARKER@a'" };
+        let text = if is_secret { "MARKER" } else { "'http://u:MARKER@a?k=MARKER'" };
         let mut values = ["X", "[X]", "{a: X}", "{a: [X]}"].map(|shape| shape.replace('X', text)).to_vec();
-        if redacted(&path, "{}").is_some() && !key.ends_with("labels") {
+        let names_labels =
+            key.ends_with("labels") || ["node_meta", "overrides", "required_matchers"].contains(&key);
+        if redacted(&path, "{}").is_some() && !names_labels {
             values.extend(
                 ["{a: {secrets: [MARKER]}}", "{sse_config: {encryption_key: MARKER}}"].map(str::to_owned),
             );
@@ -363,5 +365,18 @@ fn aliases_of_a_secret_are_hidden() {
                 && !format!("{redacted:?}").contains("MARKER"),
             "{redacted:?}"
         );
+    }
+}
+
+#[test]
+fn secrets_in_the_wrong_place_are_hidden_too() {
+    for keys in
+        ["metrics_path: '/m?t=MARKER'", "static_configs: [{targets: ['http://u:MARKER@a/m?t=MARKER']}]"]
+    {
+        let shown = match outcome(&format!("scrape_configs: [{{job_name: a, {keys}}}]")) {
+            Ok(config) => format!("{:?} {:?}", config.in_force(), config.warnings),
+            Err(error) => error.to_string(),
+        };
+        assert!(shown.contains("t=<secret>") && !shown.contains("MARKER"), "{shown}");
     }
 }

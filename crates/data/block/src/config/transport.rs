@@ -30,6 +30,7 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::body::{BodyPieces, HedgedBody};
+use super::refusal::{find_secrets, hide_in_refusal};
 use super::response::ExpectedBody;
 use super::upload::{UploadSettings, Uploader};
 
@@ -106,6 +107,7 @@ impl ConnectionPools {
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let expected = ExpectedBody::for_request(&request);
+        let secrets = find_secrets(&request);
         let response = if request.body().content_length() > SMALL_BODY_BYTES_MAX {
             let uploader =
                 self.uploads.get_or_try_init(|| Uploader::new(self.settings.uploads.clone())).await?;
@@ -114,14 +116,15 @@ impl ConnectionPools {
             let client = self.usual.get_or_try_init(|| make_client(self.settings.options.clone())).await?;
             client.execute(request).await?
         };
-        expected.complete(response).await
+        expected.complete(hide_in_refusal(response, secrets)).await
     }
 
     async fn send_unpooled(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let expected = ExpectedBody::for_request(&request);
+        let secrets = find_secrets(&request);
         let options = self.settings.options.clone().with_pool_max_idle_per_host(0);
         let client = self.unpooled.get_or_try_init(|| make_client(options)).await?;
-        expected.complete(client.execute(request).await?).await
+        expected.complete(hide_in_refusal(client.execute(request).await?, secrets)).await
     }
 }
 

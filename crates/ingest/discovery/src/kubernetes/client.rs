@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use config::HttpUrl;
 use config::discovery::{KubernetesServer, SERVICE_ACCOUNT_DIR};
+use futures::TryStreamExt as _;
 use futures::stream::try_unfold;
 use http::header::{CONNECTION, HeaderValue, USER_AGENT};
 use http::{Request, Response};
@@ -120,8 +121,10 @@ async fn send(
     parts.headers.insert(USER_AGENT, AGENT);
     parts.headers.insert(http::header::ACCEPT, HeaderValue::from_static("application/json"));
     let request = HttpRequestHead { method: parts.method, url: &url, headers: &parts.headers, body };
-    let reply = HttpSession::new(client).send(request).await?;
+    let mut session = HttpSession::new(client);
+    let reply = session.send(request).await?;
     let status = reply.status();
+    let secrets = session.secrets();
     let url = url.to_string();
     let frames = try_unfold((reply, 0, url), async |(mut reply, mut read_bytes, url)| {
         let Some(data) = reply.chunk().await? else { return Ok(None) };
@@ -134,6 +137,15 @@ async fn send(
             return Err(HttpClientError::TooLong { url, limit: MESSAGE_BYTES_MAX });
         }
         Ok(Some((Frame::data(data), (reply, read_bytes, url))))
+    });
+    // The library logs a refusal, and any answer that is no object, such as the page of a proxy.
+    let mut is_data = (!status.is_success()).then_some(false);
+    let frames = frames.map_ok(move |frame| {
+        frame.map_data(|data| {
+            let is_data = *is_data
+                .get_or_insert_with(|| data.trim_ascii_start().first().is_none_or(|first| *first == b'{'));
+            if is_data { data } else { secrets.hide_in_bytes(&data).into() }
+        })
     });
     let mut response = Response::new(StreamBody::new(frames));
     *response.status_mut() = status;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use config::http_url::escape_query;
+use config::secrets::SecretTexts;
 use futures::future::join_all;
 use http::StatusCode;
 use http::header::{HeaderMap, HeaderValue, USER_AGENT};
@@ -182,6 +183,10 @@ impl ConsulAgent {
 }
 
 impl PeriodicDiscoverer for ConsulDiscoverer {
+    fn secrets(&self) -> SecretTexts {
+        self.sessions[0].secrets()
+    }
+
     fn interval(&self) -> Duration {
         Duration::from_millis(self.agent.catalogue.refresh_interval_ms)
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use bytes::Bytes;
-use config::schema::{HttpKeys, SpannedText, without_password};
+use config::schema::{HttpKeys, SpannedText};
+use config::secrets::{SecretTexts, hide_in_url};
 use config::{HttpClient, HttpUrl, section};
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT};
 use http::{Method, StatusCode};
@@ -57,11 +58,19 @@ impl Provider for HttpDiscovery {
         let refresh_interval_ms = check.refresh_interval_ms(keys.refresh_interval.as_ref(), REFRESH_MS);
         let http = check.http(keys.http);
         let parsed = check.errors.convert(&path.key("url"), url.as_ref(), HttpUrl::parse)?;
-        Some(Self { url: parsed, url_text: without_password(&url?.value), refresh_interval_ms, http })
+        // Relabeling may read the query, so that is hidden only where the label is shown.
+        let text = url?.value;
+        let (start, query) = text.split_at(text.find('?').unwrap_or(text.len()));
+        Some(Self {
+            url: parsed,
+            url_text: format!("{}{query}", hide_in_url(start)),
+            refresh_interval_ms,
+            http,
+        })
     }
 
     fn description(&self) -> String {
-        self.url_text.clone()
+        self.url.to_string()
     }
 
     async fn run(&self, _: &KubernetesClusters, sink: &mut DiscovererOutput) {
@@ -93,6 +102,10 @@ impl HttpDiscoverer {
 }
 
 impl PeriodicDiscoverer for HttpDiscoverer {
+    fn secrets(&self) -> SecretTexts {
+        self.session.secrets()
+    }
+
     fn interval(&self) -> Duration {
         Duration::from_millis(self.server.refresh_interval_ms)
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use config::secrets::hide_in_url;
 use model::LabelSet;
 use model::time::parse_duration_ms;
 use serde::Deserialize;
@@ -161,8 +162,10 @@ fn find_difference(old: &Target, new: &Target) -> Option<(Cause, String)> {
     if old.health == "up" && new.health == "down" {
         return Some((Cause::TargetDown, new.last_error.clone()));
     }
-    let parameters =
-        Sides { old, new }.map(|target| target.scrape_url.split(['?', '&']).skip(1).collect::<BTreeSet<_>>());
+    // Prometheus shows the values that Norn hides.
+    let parameters = Sides { old, new }.map(|target| {
+        hide_in_url(&target.scrape_url).split(['?', '&']).skip(1).map(str::to_owned).collect::<BTreeSet<_>>()
+    });
     if let Some(parameter) = parameters.old.symmetric_difference(&parameters.new).next() {
         let name = parameter.split('=').next().unwrap_or_default();
         return Some((Cause::ScrapeDiffers, format!("the parameter {name} of its URL differs")));

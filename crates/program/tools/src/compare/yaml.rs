@@ -1,5 +1,6 @@
 //! Reads parts of a configuration, so that each server's way of printing them gives the same result.
 
+use config::secrets::hide_in_label;
 use model::time::parse_duration_ms;
 use serde_json::{Value, json};
 
@@ -47,10 +48,12 @@ fn normalize_rules(rules: &Value, ignored_labels: &[&str]) -> Vec<Value> {
     let defaults = json!({
         "action": "replace", "modulus": "0", "regex": "(.*)", "replacement": "$1", "separator": ";", "source_labels": [],
     });
-    let normalize = |(key, value): (&String, &Value)| {
+    let normalize = |label: &str, (key, value): (&String, &Value)| {
         let value = match value {
             Value::Null => return None,
             Value::String(text) if key == "action" => text.to_lowercase().into(),
+            // Prometheus shows the values that Norn hides.
+            Value::String(text) if key == "replacement" => hide_in_label(label, text).into(),
             Value::Bool(_) | Value::Number(_) => value.to_string().into(),
             other => other.clone(),
         };
@@ -61,7 +64,10 @@ fn normalize_rules(rules: &Value, ignored_labels: &[&str]) -> Vec<Value> {
         rule["action"] == "labeldrop" && ignored_labels.iter().any(|name| rule["regex"] == *name)
     };
     list(rules)
-        .map(|rule| rule.as_object().into_iter().flatten().filter_map(normalize).collect())
+        .map(|rule| {
+            let label = rule["target_label"].as_str().unwrap_or_default();
+            rule.as_object().into_iter().flatten().filter_map(|entry| normalize(label, entry)).collect()
+        })
         .filter(|rule| !is_ignored(rule))
         .collect()
 }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
+use config::secrets::SecretTexts;
 use config::{SecretSource, ValueSources};
 use model::TimestampMs;
 use serde_json::{Value, json};
@@ -126,7 +127,7 @@ fn urls_and_secrets_come_from_global() {
         ),
     ] {
         let exchange = build(&read(global, integration).expect(integration), &firing(), 0, "key\n");
-        assert_eq!(exchange.requests[0].url.to_string(), expected);
+        assert_eq!(exchange.requests[0].url.expose(), expected);
     }
 }
 
@@ -142,7 +143,10 @@ fn pushover_gets_a_form_and_is_not_retried_over_its_quota() {
         "title=a%26b&message=%28no+details%29&url=l&url_title=&priority=1&device=&sound=&token=t&user=u\
          &retry=60&expire=3600&ttl=3600&html=1"
     );
-    assert!(matches!(judge(&*pushover.target, 429, "", b""), DeliveryVerdict::Refused(_)));
+    assert!(matches!(
+        judge(&*pushover.target, 429, "", b"", &SecretTexts::default()),
+        DeliveryVerdict::Refused(_)
+    ));
 }
 
 #[test]
@@ -156,8 +160,14 @@ fn an_error_with_status_200_is_a_refusal() {
         ("pushover_configs: [{user_key: u, token: t}]", r#"{"status": 1}"#, r#"{"status": 0}"#),
     ] {
         let target = read("", integration).expect(integration).target;
-        assert_eq!(judge(&*target, 200, "", accepted.as_bytes()), DeliveryVerdict::Taken);
-        assert!(matches!(judge(&*target, 200, "", refused.as_bytes()), DeliveryVerdict::Refused(_)));
+        assert_eq!(
+            judge(&*target, 200, "", accepted.as_bytes(), &SecretTexts::default()),
+            DeliveryVerdict::Taken
+        );
+        assert!(matches!(
+            judge(&*target, 200, "", refused.as_bytes(), &SecretTexts::default()),
+            DeliveryVerdict::Refused(_)
+        ));
     }
 }
 
@@ -179,7 +189,13 @@ fn wechat_keeps_its_token_while_it_is_valid() {
     assert!(!asks_for_token(7_199_000, "old"));
     assert!(asks_for_token(7_200_000, "old"));
     assert!(asks_for_token(7_200_000, "new"));
-    let expired = judge(&*wechat.target, 200, "", br#"{"errcode": 42001, "errmsg": "expired"}"#);
+    let expired = judge(
+        &*wechat.target,
+        200,
+        "",
+        br#"{"errcode": 42001, "errmsg": "expired"}"#,
+        &SecretTexts::default(),
+    );
     assert_eq!(expired, DeliveryVerdict::Busy("error 42001 from WeChat: expired".to_owned()));
     assert!(asks_for_token(7_200_000, "new"));
     let without_token = build(&wechat, &firing(), 0, "other").advance(b"{}").err();

@@ -1,6 +1,8 @@
 //! The keys of `consul_sd_configs`, and their checks.
 
-use config::schema::{ConfigErrors, HttpKeys, KeyPath, Parameters, SecretText, SpannedText, given, texts};
+use std::collections::BTreeMap;
+
+use config::schema::{ConfigErrors, HttpKeys, KeyPath, SecretText, SpannedText, given, texts};
 use config::{HttpAuthentication, HttpClient, HttpUrl, Secret, SecretSource, UrlScheme, section};
 
 use super::ConsulDiscoverer;
@@ -32,7 +34,7 @@ section! {
             refresh_interval: SpannedText,
             services: Vec<SpannedText>,
             tags: Vec<SpannedText>,
-            node_meta: Parameters<SpannedText>,
+            node_meta: BTreeMap<String, SpannedText>,
             filter: SpannedText,
             health_filter: SpannedText,
         }
