@@ -205,7 +205,6 @@ impl IngesterRole {
             .add_service(SendingServer::new(sending))
             .add_service(self.relay())
             .add_service(RecentSamplesServer::new(times))
-            .add_service(self.pushes.otlp_service())
             .add_service(StoreServer::from_arc(self.store.clone()).max_encoding_message_size(limit))
     }
 
@@ -262,7 +261,7 @@ impl IngesterRole {
         }
     }
 
-    /// Returns OpenTelemetry's gRPC service alone, for a port that is open to others.
+    /// Returns OpenTelemetry's gRPC service, whose callers are no members.
     pub fn otlp_routes(&self) -> Routes {
         Routes::new(self.pushes.otlp_service())
     }

@@ -2,12 +2,13 @@
 
 use std::future::{Ready, ready};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures::future::Either;
 use http::{HeaderName, Request, Response};
+use service::http::HttpAccess;
 use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
@@ -24,7 +25,9 @@ pub(crate) const KEY: HeaderName = HeaderName::from_static("norn-key");
 pub const OTLP_SERVICE: &str = "opentelemetry.proto.collector.metrics.v1.MetricsService";
 /// How the paths of the services for other clusters and Thanos begin. Their port has no key.
 const GLOBAL_PREFIXES: [&str; 2] = ["/norn.clusters.v1.", "/thanos."];
-/// Refused calls are logged at most this often.
+/// Why a process with a key answers a call without one.
+const OPEN_UNTIL_KEYED: &str = "anyone may call this port until every process of the cluster has had norn.cluster.key_file for norn.cluster.raise_level_after";
+/// Calls that are refused, or lack the key, are logged at most this often.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 
 /// Returns the method that a call's path names, if it is one of [`OTLP_SERVICE`].
@@ -69,6 +72,8 @@ pub struct CallGuard {
     has_sent_exporters_away: AtomicBool,
     /// Whether metric exporters need the key, too.
     is_closed_to_exporters: AtomicBool,
+    /// While this asks for credentials, no call is answered without the key.
+    http: OnceLock<HttpAccess>,
 }
 
 impl CallGuard {
@@ -81,6 +86,7 @@ impl CallGuard {
             logged: Mutex::default(),
             has_sent_exporters_away: AtomicBool::new(false),
             is_closed_to_exporters: AtomicBool::new(false),
+            http: OnceLock::new(),
         })
     }
 
@@ -93,6 +99,11 @@ impl CallGuard {
     /// A process without a key refuses them all.
     pub fn close_to_exporters(&self) {
         self.is_closed_to_exporters.store(true, Ordering::Relaxed);
+    }
+
+    /// Gives members no time to get the key once HTTP asks for credentials. A stranger could join in that time, and prolong it.
+    pub fn close_with(&self, http: HttpAccess) {
+        self.http.get_or_init(|| http);
     }
 
     pub(crate) fn credentials(&self) -> &CallCredentials {
@@ -139,7 +150,12 @@ impl CallGuard {
                 how if how == KeylessCalls::Unknown as u8 => {
                     Err(Status::unavailable("this process is starting"))
                 }
-                how if how == KeylessCalls::Answered as u8 => keyless,
+                how if how == KeylessCalls::Answered as u8
+                    && !self.http.get().is_some_and(HttpAccess::needs_credentials) =>
+                {
+                    self.log(request, "call without the cluster key answered", OPEN_UNTIL_KEYED);
+                    keyless
+                }
                 _ => Err(Status::unauthenticated(
                     "the call has no cluster key: name its file in norn.cluster.key_file, or give a command --cluster.key-file",
                 )),
@@ -155,14 +171,14 @@ impl CallGuard {
         }
     }
 
-    fn log(&self, request: &Request<Body>, refusal: &Status) {
+    fn log(&self, request: &Request<Body>, event: &str, reason: &str) {
         let now = Instant::now();
         let mut logged = self.logged.lock().expect("no code panics under this lock");
         if logged.is_none_or(|logged| now.duration_since(logged) >= LOG_PAUSE) {
             *logged = Some(now);
             let address = request.extensions().get::<PeerIdentity>().and_then(|peer| peer.address);
             let address = address.map(|address| address.to_string());
-            warn!(address, method = request.uri().path(), error = refusal.message(), "gRPC call refused");
+            warn!(address, method = request.uri().path(), error = reason, "{event}");
         }
     }
 }
@@ -214,7 +230,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> Service<Request<Body>
                 Either::Left(self.inner.call(request))
             }
             Err(refusal) => {
-                self.guard.log(&request, &refusal);
+                self.guard.log(&request, "gRPC call refused", refusal.message());
                 Either::Right(ready(Ok(refusal.into_http())))
             }
         }

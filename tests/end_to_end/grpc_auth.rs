@@ -28,7 +28,7 @@ const WRONG_KEY: &str = "0123456789abcdef0123456789abcdef";
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Creates a connector with the keys of a file.
-fn with_keys(file: &Path) -> Connector {
+pub(crate) fn with_keys(file: &Path) -> Connector {
     let keys = ClusterKeys::open(file).expect("a file with keys");
     Connector::new(CallCredentials { keys: Some(Arc::new(keys)), tls: None })
 }

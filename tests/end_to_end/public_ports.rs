@@ -1,4 +1,4 @@
-//! The gRPC ports for callers from outside the cluster are no way around the users of `--web.config.file`.
+//! No gRPC port is a way around the credentials of HTTP, and no file that is emptied opens a running process.
 
 use std::fs;
 use std::net::TcpListener;
@@ -14,21 +14,15 @@ use proto::tls::{Dialer, ServerFiles};
 use tests::pki::TestAuthority;
 use tonic::Code;
 
-use crate::grpc_auth::call;
-use crate::harness::{NornProcess, free_ports, until};
+use crate::grpc_auth::{call, with_keys};
+use crate::harness::{NornProcess, free_ports, norn_command, until};
 use crate::pushes::exported;
 
 /// One user and no TLS, so that the harness can ask for readiness.
 const USERS: &str = "basic_auth_users: {me: $2y$04$nornnornnornnornnornnus8YcQ8zv3aEfdyAOwVlEK32Y//EmViS}\n";
 const FLAGS: [&str; 2] = ["--config.file=norn.yml", "--web.config.file=web.yml"];
-/// A method of each kind of caller, and one that does not exist.
-const METHODS: [&str; 5] = [
-    "/norn.clusters.v1.Clusters/Watch",
-    "/thanos.Query/Query",
-    "/thanos.Store/LabelNames",
-    "/thanos.Targets/Targets",
-    "/norn.unknown.Service/Method",
-];
+const KEY: &str = "0123456789abcdef0123456789abcdef";
+const ACCESS: &str = "grants: [{user: me, tenants: all, may: [read]}]";
 
 /// Writes the files of [`FLAGS`], and returns a port for HTTP and the address for other clusters.
 fn configure(dir: &Path, web: &str, global: &str) -> (u16, String) {
@@ -66,21 +60,115 @@ fn a_process_with_users_does_not_start_with_an_open_port_for_other_clusters() {
     }
 }
 
+/// Replaces a file, or removes it, and waits until the log says once more that the previous one stays. Returns that line.
+async fn change_in_vain(norn: &NornProcess, file: &Path, text: Option<&str>) -> String {
+    let list = || {
+        norn.log_text()
+            .lines()
+            .filter(|line| line.contains("not reloaded"))
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
+    };
+    let before = list().len();
+    match text {
+        Some(text) => {
+            fs::write(file.with_extension("new"), text).expect("a file");
+            fs::rename(file.with_extension("new"), file).expect("it replaces the other");
+        }
+        None => fs::remove_file(file).expect("it is there"),
+    }
+    until("a rejected file", async || list().get(before).cloned().ok_or_else(|| norn.log_text())).await
+}
+
 #[tokio::test]
-async fn the_first_user_closes_the_port_for_other_clusters() {
+async fn the_first_user_is_rejected_while_another_port_is_open() {
+    for (has_members_port, cure) in
+        [(false, "norn.global.tls.client_ca_file"), (true, "norn.cluster.key_file")]
+    {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (port, address) =
+            configure(dir.path(), "", &format!("allow_unauthenticated: {has_members_port}"));
+        let grpc = format!("--grpc.listen-address=127.0.0.1:{}", free_ports(1));
+        let flags: Vec<&str> = FLAGS.into_iter().chain(has_members_port.then_some(&*grpc)).collect();
+        let norn = NornProcess::standalone(dir.path(), port, &flags).await;
+        let line = change_in_vain(&norn, &dir.path().join("web.yml"), Some(USERS)).await;
+        assert!(line.contains(cure), "{line}");
+        let (_, metrics) = norn.api().get("/metrics").await.expect("an answer");
+        assert!(metrics.contains("norn_files_rejected{kind=\"web configuration\"} 1"), "{metrics}");
+        until("an answer to another cluster", async || read(&address, None).await).await;
+    }
+}
+
+#[test]
+fn no_member_with_credentials_starts_without_a_cluster_key() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (port, address) = configure(dir.path(), "", "");
-    let norn = NornProcess::standalone(dir.path(), port, &FLAGS).await;
-    until("an answer while HTTP is open", async || read(&address, None).await).await;
-    fs::write(dir.path().join("web.yml"), USERS).expect("a file");
-    until("closed doors", async || match norn.api().get("/metrics").await? {
-        (401, _) => Ok(()),
-        (status, _) => Err(status.to_string()),
-    })
-    .await;
-    let channel = Connector::default().channel(&address).expect("an address");
-    for path in METHODS {
-        assert_eq!(call(channel.clone(), path).await, Code::Unauthenticated, "{path}");
+    let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("a file");
+    write("web.yml", USERS);
+    write("access.yml", ACCESS);
+    write("alertmanager.yml", "{route: {receiver: a}, receivers: [{name: a}]}");
+    let port = free_ports(2);
+    let optional_tls = ", name: a, tls: {cert_file: a, key_file: b, ca_file: c, optional: true}";
+    for (flag, section, cluster) in [
+        (FLAGS[1], "", ""),
+        (FLAGS[1], "", optional_tls),
+        ("--log.level=info", "access_file: access.yml", ""),
+    ] {
+        write(
+            "norn.yml",
+            &format!(
+                "norn: {{cluster: {{ingesters: [{{name: a, address: '127.0.0.1:{0}'}}]{cluster}}}, storage: {{path: data}}, \
+                 node: {{name: a, grpc_listen_address: '127.0.0.1:{0}', http_listen_address: '127.0.0.1:{port}'}}, \
+                 objstore: {{type: FILESYSTEM, config: {{directory: objects}}}}, alertmanager: {{config_file: alertmanager.yml}}, {section}}}",
+                port + 1
+            ),
+        );
+        for role in ["ingester", "querier", "gateway", "scraper", "compactor", "ruler", "alertmanager"] {
+            let refusal = NornProcess::refuses(dir.path(), &[role, FLAGS[0], flag]);
+            let line = refusal.text.lines().last().unwrap_or_default();
+            assert!(
+                refusal.code == Some(2) && line.contains("norn.cluster.key_file"),
+                "{role} {flag}: {line}"
+            );
+        }
+    }
+    let checked = norn_command()
+        .args(["check", "config", "norn.yml"])
+        .current_dir(dir.path())
+        .output()
+        .expect("it starts");
+    let text = String::from_utf8_lossy(&[checked.stdout, checked.stderr].concat()).into_owned();
+    assert!(!checked.status.success() && text.contains("norn.cluster.key_file"), "{text}");
+}
+
+#[tokio::test]
+async fn files_that_become_empty_or_vanish_turn_no_protection_off() {
+    for (section, names) in [("", ["web.yml", "key"]), ("access_file: access.yml", ["web.yml", "access.yml"])]
+    {
+        let dir = tempfile::tempdir().expect("a directory");
+        let config = format!("norn: {{cluster: {{key_file: key}}, {section}}}");
+        for (name, text) in
+            [("norn.yml", &*config), ("web.yml", USERS), ("access.yml", ACCESS), ("key", KEY), ("kept", KEY)]
+        {
+            fs::write(dir.path().join(name), text).expect("a file");
+        }
+        let port = free_ports(2);
+        let address = format!("127.0.0.1:{}", port + 1);
+        let flags = [FLAGS[0], FLAGS[1], &format!("--grpc.listen-address={address}")];
+        let norn = NornProcess::standalone(dir.path(), port, &flags).await;
+        let channel = |connector: Connector| connector.channel(&address).expect("an address");
+        for (name, text) in names.into_iter().flat_map(|name| [(name, Some("")), (name, None)]) {
+            change_in_vain(&norn, &dir.path().join(name), text).await;
+            assert_eq!(norn.api().get("/metrics").await.expect("an answer").0, 401, "{name} {text:?}");
+            let known = reqwest::Client::new()
+                .get(format!("{}/metrics", norn.api().url()))
+                .basic_auth("me", Some("secret"));
+            assert_eq!(known.send().await.expect("an answer").status(), 200, "{name} {text:?}");
+            assert_eq!(call(channel(Connector::default()), proto::METHODS[0]).await, Code::Unauthenticated);
+            assert_ne!(
+                call(channel(with_keys(&dir.path().join("kept"))), proto::METHODS[0]).await,
+                Code::Unauthenticated
+            );
+        }
     }
 }
 
@@ -148,7 +236,9 @@ async fn a_web_configuration_closes_both_ports_to_exporters() {
     let old = format!("127.0.0.1:{}", port + 1);
     let grpc_flag = format!("--grpc.listen-address={old}");
     let otlp_flag = format!("--otlp.listen-address={}", held.local_addr().expect("bound"));
-    let flags = ["--web.config.file=web.yml", &grpc_flag, &otlp_flag];
+    fs::write(dir.path().join("key"), KEY).expect("a file");
+    fs::write(dir.path().join("norn.yml"), "norn: {cluster: {key_file: key}}").expect("a file");
+    let flags = [FLAGS[0], FLAGS[1], &grpc_flag, &otlp_flag];
     let _norn = NornProcess::standalone(dir.path(), port, &flags).await;
     assert_eq!(export(&old).await, Err(Code::Unauthenticated));
 }

@@ -237,21 +237,6 @@ async fn a_team_at_its_limit_is_told_and_others_go_on() {
     check_total(&norn, dir.path()).await;
 }
 
-/// Sends queries that name tenants: they are answered, and the log has one warning.
-async fn check_tenant_headers(norn: &NornProcess) {
-    let url = format!("http://{}/api/v1/query?query=1", norn.address);
-    for header in ["thanos-tenant", "X-Scope-OrgID", "thanos-tenant"] {
-        let response = reqwest::Client::new().get(&url).header(header, "a").send().await.expect("it answers");
-        assert_eq!(response.status().as_u16(), 200);
-    }
-    let log = until("the warning", async || {
-        let log = norn.log_text();
-        if log.contains("THANOS-TENANT") { Ok(log) } else { Err(log) }
-    })
-    .await;
-    assert_eq!(log.matches("tenant header ignored").count(), 1, "{log}");
-}
-
 /// Returns series of so many metrics that none of them is refused first.
 fn many_metrics(numbers: std::ops::Range<u64>) -> Vec<WrittenSeries> {
     numbers
@@ -280,5 +265,4 @@ async fn heads_that_are_full_take_no_new_series() {
     })
     .await;
     assert_eq!(limits["fullIngesters"], json!(["standalone"]), "{limits}");
-    check_tenant_headers(&norn).await;
 }

@@ -23,6 +23,7 @@ mod held_alert;
 mod marks;
 mod senders;
 mod skipped_spans;
+mod sole_tenant;
 mod start_zeros;
 mod summaries;
 

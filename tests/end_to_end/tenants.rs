@@ -9,6 +9,7 @@ mod mimir;
 mod operator;
 mod resource_limits;
 mod ruler_api;
+mod sole;
 mod survival;
 mod twin;
 mod usage;
@@ -96,7 +97,7 @@ pub(crate) fn described_write(text: &str, count: usize, time_ms: i64) -> WriteRe
 }
 
 /// Writes the files of [`FLAGS`]. `norn` holds further keys of that section, `access` further keys or grants.
-fn configure(dir: &Path, config: &str, norn: &str, access: &str) {
+pub(crate) fn configure(dir: &Path, config: &str, norn: &str, access: &str) {
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\n{config}\nnorn: {{access_file: access.yml, {norn}}}\n"
     );

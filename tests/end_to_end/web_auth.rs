@@ -12,9 +12,10 @@ use tests::pki::TestAuthority;
 
 use crate::differential::data;
 use crate::grafana;
+use crate::grpc_auth::call;
 use crate::harness::{
-    ApiClient, BinaryRelease, LocalCluster, NornProcess, RemoteWriter, free_ports, norn_command, now_ms,
-    series, until,
+    ApiClient, BinaryRelease, ListedProcess, LocalCluster, NornProcess, RemoteWriter, free_ports,
+    norn_command, now_ms, series, until,
 };
 use crate::notifications::AmtoolClient;
 use crate::real_programs::{PROMETHEUS, RunningProgram, required_path};
@@ -96,7 +97,7 @@ async fn make_silence(api: &ApiClient) {
 }
 
 #[tokio::test]
-async fn every_route_of_every_role_asks_who_calls() {
+async fn every_port_and_route_of_every_role_asks_who_calls() {
     let dir = tempfile::tempdir().expect("a directory");
     let authority = issue(dir.path());
     fs::write(dir.path().join(FILE), CLOSED).expect("a file");
@@ -112,6 +113,7 @@ async fn every_route_of_every_role_asks_who_calls() {
     let certificate = Certificate::from_pem(authority.pem().as_bytes()).expect("PEM");
     let stranger = Client::builder().tls_certs_only([certificate]).build().expect("a client");
     for node in &cluster.nodes {
+        check_other_ports(node).await;
         let api =
             ApiClient::over(&format!("https://{}", node.http), client(&[&authority], Some(CREDENTIALS)));
         let document = api.json("/api/v1/openapi.yaml").await.expect("each process describes itself");
@@ -121,7 +123,7 @@ async fn every_route_of_every_role_asks_who_calls() {
             let route = listed["path"].as_str().expect("a path");
             let is_probe = listed["access"] == "probe";
             let url = format!("https://{}{}", node.http, path_of(route));
-            for method in [Method::GET, Method::POST] {
+            for method in [Method::GET, Method::POST, Method::PUT, Method::DELETE] {
                 let response = stranger.request(method.clone(), &url).send().await.expect("an answer");
                 let status = response.status().as_u16();
                 if is_probe && method == Method::GET {
@@ -161,6 +163,51 @@ async fn every_route_of_every_role_asks_who_calls() {
     check_commands(&url, dir.path());
     check_that_other_sites_cannot_write(&cluster, &stranger).await;
     check_that_readers_cannot_write(&mut cluster, dir.path()).await;
+}
+
+/// Returns the ports on which the kernel says that a process listens.
+fn list_ports(pid: u32) -> Vec<u16> {
+    let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).expect("the process runs").flatten();
+    let sockets: Vec<_> =
+        descriptors.filter_map(|descriptor| fs::read_link(descriptor.path()).ok()).collect();
+    // A machine without IPv6 lacks the second table.
+    let tables =
+        ["tcp", "tcp6"].map(|name| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default());
+    let mut ports = Vec::new();
+    for row in tables.iter().flat_map(|table| table.lines().skip(1)) {
+        let [_, address, _, state, _, _, _, _, _, inode, ..] = row.split_whitespace().collect::<Vec<_>>()[..]
+        else {
+            panic!("{row}")
+        };
+        if state == "0A" && sockets.contains(&format!("socket:[{inode}]").into()) {
+            ports.push(
+                u16::from_str_radix(address.rsplit(':').next().expect("a port"), 16).expect("a number"),
+            );
+        }
+    }
+    ports
+}
+
+/// Checks that each port of a process but that of HTTP refuses every method of gRPC to a stranger.
+async fn check_other_ports(node: &ListedProcess) {
+    let addresses: Vec<String> =
+        list_ports(node.pid).iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    assert!(
+        addresses.contains(&node.http) && (node.grpc == "-" || addresses.contains(&node.grpc)),
+        "{addresses:?}"
+    );
+    let export = format!("/{}/Export", proto::guard::OTLP_SERVICE);
+    for address in addresses.iter().filter(|address| **address != node.http) {
+        let channel = proto::connect::Connector::default().channel(address).expect("an address");
+        for path in proto::METHODS.into_iter().chain([&*export, "/thanos.Store/Series"]) {
+            assert_eq!(
+                call(channel.clone(), path).await,
+                tonic::Code::Unauthenticated,
+                "{} {path}",
+                node.name
+            );
+        }
+    }
 }
 
 /// Runs the commands that ask over HTTP, with and without a password, against a server that has the series `pushed`.
@@ -279,6 +326,13 @@ async fn certificates_and_users_change_without_a_failed_request() {
         if norn.log_text().contains(refused) { Ok(()) } else { Err(norn.log_text()) }
     })
     .await;
+    // So does one that is cut off after its section for TLS, or before it.
+    for (text, lost) in CLOSED.lines().zip(["passwords", "TLS"]) {
+        replace(dir.path(), FILE, text);
+        let line = format!("it would turn off {lost}");
+        until(&line, async || if norn.log_text().contains(&line) { Ok(()) } else { Err(norn.log_text()) })
+            .await;
+    }
     is_over.store(true, Ordering::Relaxed);
     for task in load {
         task.await.expect("no request failed");

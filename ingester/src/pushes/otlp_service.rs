@@ -81,7 +81,6 @@ impl OtlpService {
             return Err(Status::unavailable(error.to_string()));
         }
         let caller = access::Caller::from_request(request.extensions());
-        access::warn_of_tenant(|name| caller.name().is_none() && request.headers().contains_key(name));
         let memory = self.pool.request();
         let message = read_message(request, &memory).await.inspect_err(|status| {
             let kind = match status.code() {

@@ -30,7 +30,7 @@ rules:
 ";
 
 impl TenantClient {
-    fn for_tenant(address: &str, tenant: &str) -> Self {
+    pub(super) fn for_tenant(address: &str, tenant: &str) -> Self {
         Self::new(address, &[("x-scope-orgid", tenant)])
     }
 

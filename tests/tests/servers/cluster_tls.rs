@@ -162,3 +162,22 @@ async fn a_server_that_is_closed_to_exporters_answers_them_only_with_its_key() {
         assert_eq!(call(caller.clone(), &address, path).await, Some(expected), "{why}");
     }
 }
+
+#[tokio::test]
+async fn members_get_no_time_for_the_key_where_http_asks_for_credentials() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("key");
+    std::fs::write(&file, "0123456789abcdef").expect("a file");
+    let member =
+        CallCredentials { keys: Some(Arc::new(ClusterKeys::open(&file).expect("a key"))), tls: None };
+    let open = service::http::HttpAccess::default();
+    for (http, expected) in
+        [(open.clone(), Code::Unimplemented), (open.left_to_routes(), Code::Unauthenticated)]
+    {
+        let guard = CallGuard::new(member.clone());
+        guard.close_with(http);
+        let address = start_behind(guard).await;
+        assert_eq!(call(CallCredentials::default(), &address, STATUS).await, Some(expected));
+        assert_eq!(call(member.clone(), &address, STATUS).await, Some(Code::Unimplemented));
+    }
+}

@@ -387,6 +387,11 @@ pub enum ControlCommand {
         /// Names the groups and their tenant.
         change: RulesChange,
     },
+    /// Names the one tenant of a cluster without an access file. Refused if it has another. Level 11.
+    ClaimSoleTenant {
+        /// As the header of a request has it.
+        name: String,
+    },
     /// Requires the cluster key on all calls between members, since each member sends it. Level 1.
     RequireKey {
         /// Newest membership that the proposer checked; refused if a member joined after it.

@@ -40,6 +40,8 @@ impl ClusterLevel {
     pub const PREVIOUS_TOTALS: Self = Self(11);
     /// Since this level pushed samples name their sender, and shards decide among the senders of each series.
     pub const SAMPLE_SENDERS: Self = Self(11);
+    /// Since this level a cluster without an access file remembers the first tenant that writes.
+    pub const SOLE_TENANT: Self = Self(11);
 }
 
 /// Levels that change the effect of a command. They stay for good, since old logs must replay into the same state.

@@ -168,6 +168,9 @@ pub struct ControlState {
     /// The rule groups of the ruler API. Level 7.
     #[serde(default, skip_serializing_if = "UploadedRules::is_empty")]
     pub uploaded_rules: UploadedRules,
+    /// The first tenant that wrote while there was no access file. Level 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sole_tenant: Option<String>,
     next_node: u64,
     last_epoch: u64,
 }
@@ -304,6 +307,13 @@ impl ControlState {
 
     fn change_pushed(&mut self, change: PushedChange) -> Result<ControlResponse, StateError> {
         Arc::make_mut(&mut self.pushed).apply(change).map(|()| ControlResponse::Done)
+    }
+
+    fn claim_sole_tenant(&mut self, name: String) -> Result<ControlResponse, StateError> {
+        if *self.sole_tenant.get_or_insert_with(|| name.clone()) != name {
+            return Err(StateError::Conflict("another tenant has written first".to_owned()));
+        }
+        Ok(ControlResponse::Done)
     }
 
     fn report_targets(&mut self, counts: TargetCounts) -> Result<ControlResponse, StateError> {

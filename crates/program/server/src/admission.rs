@@ -1,6 +1,6 @@
 //! Admits requests by `norn.access_file`, at every entrance: HTTP, OpenTelemetry's gRPC, and the port for other clusters.
 //!
-//! An admitted request has its [`Caller`] among its extensions. Without the file, all are admitted and have none.
+//! An admitted request has its [`Caller`] among its extensions. Without the file none has one, and [`SoleTenant`] decides.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,7 +9,8 @@ use ::access::{
 };
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use discovery::Config;
@@ -22,12 +23,15 @@ use tonic::service::Routes;
 
 use crate::fatal::FatalError;
 use crate::settings::ProcessMode;
+use crate::sole_tenant::SoleTenant;
 use crate::tenant_label::TenantLabelCheck;
 
 /// Decides who may do what in this process.
 #[derive(Clone)]
 pub(crate) struct Admission {
     control: Option<Arc<AccessControl>>,
+    /// Used where there is no `control`.
+    sole_tenant: Arc<SoleTenant>,
     /// Set once the roles are built, if the process has an access file and belongs to a cluster.
     label_check: Arc<OnceLock<TenantLabelCheck>>,
     /// Checks TLS, passwords and the token of Norn's own processes.
@@ -45,15 +49,22 @@ impl Admission {
         context: &ServiceContext,
     ) -> Result<Self, FatalError> {
         let Some(file) = config.norn.access_file.clone() else {
-            return Ok(Self { control: None, label_check: Arc::default(), http });
+            let sole_tenant = Arc::new(SoleTenant::new(context));
+            return Ok(Self { control: None, sole_tenant, label_check: Arc::default(), http });
         };
         let control = AccessControl::open(file, config.global.external_labels.clone(), context);
         let control = control.map_err(|error| FatalError::usage(format!("norn.access_file: {error}")))?;
         Ok(Self {
             control: Some(Arc::new(control)),
+            sole_tenant: Arc::default(),
             label_check: Arc::default(),
             http: http.left_to_routes(),
         })
+    }
+
+    /// Serves the same one tenant as the rest of the cluster, if there is one. Call it once the roles are built.
+    pub(crate) fn share_sole_tenant(&self, session: Option<Arc<ClusterSession>>) {
+        self.sole_tenant.share(session);
     }
 
     /// Checks the label of tenants against the cluster's external labels from now on.
@@ -95,7 +106,7 @@ impl Admission {
         &self,
         access: Access,
         is_change: bool,
-        headers: &HeaderMap,
+        head: &Parts,
     ) -> Result<Option<Caller>, Response> {
         let need = match access {
             Access::Probe => return Ok(None),
@@ -108,17 +119,18 @@ impl Admission {
             Access::ReadAll => Need::All(Right::Read),
             Access::Inspect | Access::Admin => Need::All(Right::Admin),
         };
-        self.by_headers(need, headers).await.map_err(|refusal| respond(&refusal))
+        self.by_headers(need, head).await.map_err(|refusal| respond(&refusal))
     }
 
-    async fn by_headers(&self, need: Need, headers: &HeaderMap) -> Result<Option<Caller>, AccessRefusal> {
+    async fn by_headers(&self, need: Need, head: &Parts) -> Result<Option<Caller>, AccessRefusal> {
+        let headers = &head.headers;
         let Some(control) = &self.control else {
             if headers.contains_key(NEEDS_ACCESS_FILE) {
                 let message = "a querier forwarded a tenant's request to a member without norn.access_file: give all roles that file";
                 return Err(AccessRefusal::Unavailable(message.to_owned()));
             }
-            ::access::warn_of_tenant(|name| headers.contains_key(name));
-            return Ok(None);
+            let is_write = need == Need::Some(Right::Write) && head.method != Method::DELETE;
+            return self.sole_tenant.admit(headers, is_write).await.map(|()| None);
         };
         let sent = self.http.credentials(headers).await;
         let credentials = match &sent {
@@ -135,7 +147,7 @@ impl Admission {
     pub(crate) fn for_exporters(&self, routes: Routes) -> Routes {
         let guard = async |State(admission): State<Self>, request: Request, next: Next| {
             let (head, body) = request.into_parts();
-            let admitted = admission.by_headers(Need::Some(Right::Write), &head.headers).await;
+            let admitted = admission.by_headers(Need::Some(Right::Write), &head).await;
             call(admitted, Request::from_parts(head, body), next).await
         };
         Routes::from(routes.into_axum_router().layer(middleware::from_fn_with_state(self.clone(), guard)))

@@ -1,7 +1,7 @@
 //! What every HTTP request passes: its [`Admission`], and a check against cross-site requests, since a browser sends the user's
 //! credentials with any request that a page makes. The request gets its [`storage::RequestMemory`] here too.
 //!
-//! Pages of other sites may read, as with Prometheus, but change nothing unless `--web.cors.origin` names them.
+//! Pages of other sites change nothing unless `--web.cors.origin` names them. Only those get the header that lets them read.
 
 use std::sync::Arc;
 
@@ -74,7 +74,7 @@ async fn guard(
         let text = "cross-site request refused: allow its origin with --web.cors.origin\n";
         return (StatusCode::FORBIDDEN, text).into_response();
     }
-    match admission.admit(access, is_change, &head.headers).await {
+    match admission.admit(access, is_change, &head).await {
         Ok(Some(caller)) => drop(head.extensions.insert(caller)),
         Ok(None) => {}
         Err(refusal) => return refusal,

@@ -65,7 +65,6 @@ pub(crate) fn run(
     }
     let warnings = settings::validate_own(
         &settings.config,
-        settings.mode,
         settings.compactor_flags.as_ref(),
         settings.alertmanager_file(),
     )?;
@@ -92,7 +91,7 @@ async fn serve(mut settings: ProcessSettings, manual: Manual) -> Result<(), Fata
     let grpc_address =
         grpc.as_ref().map(address_of).transpose()?.map(|bound| settings.node.advertised(bound));
     let _held = hold_data_dir(&settings)?;
-    let web_access = WebAccess::open(&settings.access, &context)?;
+    let web_access = WebAccess::open(&settings, &context)?;
     let admission = Admission::open(&settings.config, web_access.access.clone(), &context)?;
     let clusters = ClustersPort::bind(&settings, &admission, &context).await?;
     settings.features.report();
@@ -126,7 +125,8 @@ async fn serve(mut settings: ProcessSettings, manual: Manual) -> Result<(), Fata
     };
     let ruler = built.reloaded.ruler.clone();
     let scraper = built.reloaded.scraper.clone();
-    let (reloader, reload_route) = reload::prepare(&settings, std::mem::take(&mut built.reloaded), &context);
+    let (reloader, reload_route) =
+        reload::prepare(&settings, std::mem::take(&mut built.reloaded), site.access.clone(), &context);
     context.spawn("configuration", reloader.run(hangups, context.shutdown()));
     let routes = service::http::base_routes(&context).merge(reload_route).merge(manual.routes(&built.http));
     let routes = routes.merge(std::mem::take(&mut built.http));

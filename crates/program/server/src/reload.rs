@@ -25,6 +25,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use route_table::{Access, Endpoint, RouteTable, any, on};
 use ruler::{RuleFiles, RulerConfig};
 use service::chain;
+use service::http::HttpAccess;
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -71,7 +72,6 @@ pub(crate) struct ConfigReloader {
     launcher_jobs: Option<PathBuf>,
     is_agent: bool,
     compactor_flags: Option<crate::cli::RetentionFlags>,
-    mode: settings::ProcessMode,
     access_file: AccessFileInForce,
     alertmanager: Option<AlertmanagerFile>,
     /// Global settings currently in effect.
@@ -104,6 +104,7 @@ pub(crate) struct ConfigReloader {
 pub(crate) fn prepare(
     settings: &ProcessSettings,
     roles: ReloadableRoles,
+    http: HttpAccess,
     context: &service::ServiceContext,
 ) -> (ConfigReloader, RouteTable) {
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
@@ -125,8 +126,7 @@ pub(crate) fn prepare(
         launcher_jobs: settings.launcher_jobs.clone(),
         is_agent: settings.is_agent,
         compactor_flags: settings.compactor_flags.clone(),
-        mode: settings.mode,
-        access_file: AccessFileInForce::from_config(&settings.config),
+        access_file: AccessFileInForce::new(settings, http),
         alertmanager,
         global: settings.config.global.clone(),
         jobs: settings.config.scrape_configs.clone(),
@@ -259,9 +259,9 @@ impl ConfigReloader {
         settings::launcher_jobs::add(&mut config, self.launcher_jobs.as_deref())?;
         self.features.apply_to(&mut config);
         let alertmanager_file = self.alertmanager.as_ref().map(|alertmanager| alertmanager.file.as_path());
-        let warnings =
-            settings::validate_own(&config, self.mode, self.compactor_flags.as_ref(), alertmanager_file)?;
+        let warnings = settings::validate_own(&config, self.compactor_flags.as_ref(), alertmanager_file)?;
         config.warnings.extend(warnings);
+        self.access_file.check_ports(&config)?;
         self.access_file.check_name(&config)?;
         if self.is_agent {
             crate::agent::check(&config)?;

@@ -26,7 +26,7 @@ use notifier::NotifierRole;
 use object_store::ObjectStore;
 use promql::Engine;
 use proto::connect::Connector;
-use proto::guard::CallGuard;
+use proto::guard::{CallGuard, KeylessCalls};
 use remote_read::RemoteReads;
 use route_table::RouteTable;
 use service::ServiceContext;
@@ -156,17 +156,7 @@ pub(crate) async fn build(
     let early_grpc = Mutex::new(process.early_grpc.take());
     let engine = Engine::new(querier::engine(settings)).within(&process.memory);
     engine.limit_cost(settings.features.cost_limits(&settings.config.global));
-    let credentials = access::open(&settings.config.norn)?;
-    access::follow(&credentials, context);
-    if credentials.keys.is_none() && credentials.tls.is_none() && settings.node.grpc.is_some() {
-        warn!(
-            "there is no cluster key, so anyone who reaches the gRPC port can change and delete everything: name one in norn.cluster.key_file"
-        );
-    }
-    let guard = CallGuard::new(credentials.clone());
-    if settings.access.web_config_file().is_some() || process.admission.has_file() {
-        guard.close_to_exporters();
-    }
+    let (guard, connector) = open_grpc(settings, &process, context)?;
     let session_metrics = SessionMetrics::default();
     context.metrics().register(|registry| session_metrics.register(registry));
     let alarm_metrics = AlarmMetrics::default();
@@ -176,7 +166,7 @@ pub(crate) async fn build(
         process,
         early_grpc,
         context,
-        connector: Connector::new(credentials),
+        connector,
         guard: Arc::clone(&guard),
         roles_ready: CancellationToken::new(),
         writer: OnceLock::new(),
@@ -218,6 +208,32 @@ pub(crate) async fn build(
     }
     built.reloaded = builder.finish();
     Ok(built)
+}
+
+/// Returns what checks the calls to this process, and what makes its own.
+fn open_grpc(
+    settings: &ProcessSettings,
+    process: &ProcessContext,
+    context: &ServiceContext,
+) -> Result<(Arc<CallGuard>, Connector), FatalError> {
+    let credentials = access::open(&settings.config.norn)?;
+    access::follow(&credentials, context);
+    if credentials.keys.is_none() && credentials.tls.is_none() && settings.node.grpc.is_some() {
+        warn!(
+            "there is no cluster key, so anyone who reaches the gRPC port can change and delete everything: name one in norn.cluster.key_file"
+        );
+    }
+    let guard = CallGuard::new(credentials.clone());
+    guard.close_with(process.admission.http.clone());
+    if settings.access.web_config_file().is_some() || process.admission.has_file() {
+        guard.close_to_exporters();
+    }
+    if settings.mode != ProcessMode::Standalone {
+        return Ok((guard, Connector::new(credentials)));
+    }
+    // It has no members that may still lack the key. Its roles call one another without it, so that no rule is stored, and it can go again.
+    guard.treat_keyless(KeylessCalls::Refused);
+    Ok((guard, Connector::default()))
 }
 
 fn runs_in_standalone(role: MemberRole, settings: &ProcessSettings) -> bool {
@@ -292,6 +308,7 @@ impl RoleBuilder<'_> {
     fn finish(self) -> ReloadableRoles {
         let admission = &self.process.admission;
         let session = self.sessions.lock().first().cloned();
+        admission.share_sole_tenant(session.clone());
         if let Some(session) = &session {
             admission.follow_labels(Arc::clone(session), self.settings.mode, self.context);
             if let Some(tenants) = admission.tenants() {

@@ -1,24 +1,27 @@
 //! HTTP access control of this process: the file of `--web.config.file`, reloaded while the process runs.
+//!
+//! A reload never opens the process: a file that is emptied or half written looks just like one that asks for less.
 
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, anyhow, bail};
 use config::http_client::TlsVersion;
 use config::web::{ClientAuth, TlsServer};
 use config::{SecretSource, ValueSources, WebConfig};
 use discovery::Config;
+use parking_lot::Mutex;
 use service::ServiceContext;
 use service::files::{FollowedFiles, FollowedValue};
 use service::http::{AccessRules, HTTP_1, HTTP_2, HttpAccess, RateLimiter};
 use service::tls::{self, ClientCertificates, ServerTls};
 use tracing::warn;
 
-use crate::cli::AccessFlags;
 use crate::fatal::FatalError;
+use crate::other_ports::OtherPorts;
+use crate::settings::ProcessSettings;
 
 /// Cipher suites of which HTTP/2 needs one where TLS 1.2 is spoken (RFC 9113, section 9.2.2).
 const HTTP_2_SUITES: [&str; 2] =
@@ -41,8 +44,13 @@ impl WebAccess {
     /// Reads the file that the flags name, and follows it from now on.
     ///
     /// # Errors
-    /// One line with what is wrong in the file, or in one that it names.
-    pub(crate) fn open(flags: &AccessFlags, context: &ServiceContext) -> Result<Self, FatalError> {
+    /// One line with what is wrong in the file, or in one that it names, or with a port that would be a way around it.
+    pub(crate) fn open(settings: &ProcessSettings, context: &ServiceContext) -> Result<Self, FatalError> {
+        let flags = &settings.access;
+        let open_port = OtherPorts::from_settings(settings).check(&settings.config.norn).err();
+        if let Some(port) = open_port.filter(|_| settings.config.norn.access_file.is_some()) {
+            return Err(FatalError::usage(port));
+        }
         let file = flags.web_config_file().map(Path::to_owned);
         if file.is_none() && flags.token_file.is_none() {
             return Ok(Self::default());
@@ -54,15 +62,22 @@ impl WebAccess {
             None => new_token().map_err(anyhow::Error::from),
         };
         let token = token.map_err(|error| to_error(&service::chain(&*error)))?;
-        let was_protected = AtomicBool::new(false);
+        let in_force = Mutex::new(Vec::<&str>::new());
         let make = move |files: &mut FollowedFiles| -> Result<_, FatalError> {
             let Some(file) = &file else { return Ok(AccessRules::default()) };
             let (rules, warnings) = read(file, files)?;
-            warnings.iter().for_each(|warning| warn!(warning, "web configuration"));
-            let is_protected = rules.needs_certificate || !rules.users.is_empty();
-            if was_protected.swap(is_protected, Ordering::Relaxed) && !is_protected {
-                warn!(file = %file.display(), "the web configuration no longer asks for a password or a certificate");
+            if let Some(port) = open_port.filter(|_| rules.needs_credentials()) {
+                return Err(FatalError::usage(port));
             }
+            let protections = list_protections(&rules);
+            let mut in_force = in_force.lock();
+            if let Some(lost) = in_force.iter().find(|protection| !protections.contains(protection)) {
+                return Err(FatalError::usage(format!(
+                    "it would turn off {lost}: if that is meant, restart this process"
+                )));
+            }
+            *in_force = protections;
+            warnings.iter().for_each(|warning| warn!(warning, "web configuration"));
             Ok(rules)
         };
         let rules = Arc::new(
@@ -95,6 +110,18 @@ impl WebAccess {
         Config::parse(&text, sources)
             .expect("an address of a bound socket has no character that breaks the text")
     }
+}
+
+/// Names the protections that the rules turn on.
+fn list_protections(rules: &AccessRules) -> Vec<&'static str> {
+    let protections = [
+        ("passwords", !rules.users.is_empty()),
+        ("client certificates", rules.needs_certificate),
+        ("TLS", rules.tls.is_some()),
+        ("the rate limit", rules.limiter.is_some()),
+        ("the headers", !rules.headers.is_empty()),
+    ];
+    protections.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| name).collect()
 }
 
 /// Creates an unguessable token.

@@ -11,9 +11,6 @@ use http::HeaderMap;
 
 use super::store::UploadError;
 
-/// What clients of Mimir and Cortex send where there are no tenants: mimirtool cannot leave the header out.
-const PLACEHOLDER_TENANTS: [&str; 3] = ["anonymous", "fake", ""];
-
 /// Checks that a request is about the platform or about one tenant.
 pub(super) fn check_tenant(caller: &Caller, headers: &HeaderMap) -> Result<(), UploadError> {
     if caller.tenants().len() > 1 {
@@ -23,10 +20,8 @@ pub(super) fn check_tenant(caller: &Caller, headers: &HeaderMap) -> Result<(), U
             TENANT_HEADERS[0]
         )));
     }
-    // Other routes ignore the header without an access file. Here, each tenant's sync would delete the groups of the others.
-    let mut named = TENANT_HEADERS.iter().flat_map(|name| headers.get_all(*name));
-    if caller.name().is_none() && named.any(|tenant| PLACEHOLDER_TENANTS.iter().all(|known| tenant != known))
-    {
+    // Below level 11 nothing else keeps a second tenant out, whose sync would delete the groups of the first.
+    if caller.name().is_none() && !access::list_named_tenants(headers).is_empty() {
         let message = "without norn.access_file there are no tenants: name none, or the tenant anonymous, or add that file";
         return Err(UploadError::Invalid(message.to_owned()));
     }

@@ -41,6 +41,11 @@ pub struct AccessRules {
 }
 
 impl AccessRules {
+    /// Returns whether clients need a password or a certificate.
+    pub fn needs_credentials(&self) -> bool {
+        self.needs_certificate || !self.users.is_empty()
+    }
+
     /// Checks whether a password hash is valid.
     ///
     /// # Errors
@@ -167,8 +172,7 @@ impl HttpAccess {
 
     /// Returns whether clients need a password or a certificate at this moment.
     pub fn needs_credentials(&self) -> bool {
-        self.is_left_to_routes
-            || self.rules().is_some_and(|rules| rules.needs_certificate || !rules.users.is_empty())
+        self.is_left_to_routes || self.rules().is_some_and(|rules| rules.needs_credentials())
     }
 
     /// Returns the rules; `None` if access is open.

@@ -16,6 +16,7 @@ impl ControlCommand {
             Self::Restore { state, .. } => state.level,
             Self::Join { role, .. } => level_for_role(*role),
             Self::ChangeHistory { change } => level_for_history(change),
+            Self::ClaimSoleTenant { .. } => ClusterLevel::SOLE_TENANT,
             Self::ChangePushed {
                 change:
                     PushedChange::Push(..) | PushedChange::NoteFailure { .. } | PushedChange::Delete { .. },

@@ -26,6 +26,7 @@ impl ControlState {
             ReportTargets { counts } => self.report_targets(counts),
             ReportJobs { node, epoch, jobs } => self.report_jobs(node, epoch, jobs),
             ReportRates { node, epoch, rates } => self.report_rates(node, epoch, rates),
+            ClaimSoleTenant { name } => self.claim_sole_tenant(name),
             BlockQuery { block } => self.block_query(block),
             UnblockQuery { pattern, dashboard, panel } => {
                 Ok(self.unblock_query([&pattern, &dashboard, &panel]))

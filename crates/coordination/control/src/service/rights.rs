@@ -49,6 +49,9 @@ pub(crate) fn check_command(
         | ControlCommand::ChangeRules { .. }
         | ControlCommand::BlockQuery { .. }
         | ControlCommand::UnblockQuery { .. } => check_role(caller, MemberRole::Querier),
+        ControlCommand::ClaimSoleTenant { .. } => {
+            check_role(caller, MemberRole::Querier).or_else(|_| check_role(caller, MemberRole::Alertmanager))
+        }
         ControlCommand::ReportTargets { .. } | ControlCommand::ReportJobs { .. } => {
             check_role(caller, MemberRole::Scraper)
         }

@@ -40,6 +40,8 @@ pub enum AfterStop {
 /// The set of this process's pod.
 pub struct OwnSet {
     client: Client,
+    /// Deletes pods, and changes their status.
+    changing_client: Client,
     namespace: String,
     name: String,
     pod: String,
@@ -63,7 +65,21 @@ impl OwnSet {
     pub async fn connect(server: &KubernetesServer, set: &str, pod: &str) -> Result<Self, DiscoveryError> {
         let client = connect(server).await.map_err(DiscoveryError::NoCluster)?;
         let namespace = client.default_namespace().to_owned();
-        Ok(Self { client, namespace, name: set.to_owned(), pod: pod.to_owned() })
+        Ok(Self {
+            changing_client: client.clone(),
+            client,
+            namespace,
+            name: set.to_owned(),
+            pod: pod.to_owned(),
+        })
+    }
+
+    /// Changes pods with other credentials than those with which it reads.
+    ///
+    /// # Errors
+    /// As [`Self::connect`].
+    pub async fn changing_pods_as(self, server: &KubernetesServer) -> Result<Self, DiscoveryError> {
+        Ok(Self { changing_client: connect(server).await.map_err(DiscoveryError::NoCluster)?, ..self })
     }
 
     /// Returns what becomes of this process's pod when it stops now.
@@ -95,7 +111,7 @@ impl OwnSet {
         let preconditions = Some(Preconditions { uid: Some(pod.metadata.uid), resource_version: None });
         let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
         let request = Request::new(pods).delete(&self.pod, &parameters)?;
-        in_time(self.client.request::<IgnoredAny>(request)).await?;
+        in_time(self.changing_client.request::<IgnoredAny>(request)).await?;
         Ok(true)
     }
 
@@ -132,7 +148,7 @@ impl OwnSet {
         let patch = Patch::Strategic(json!({"status": {"conditions": [condition]}}));
         let pods = Request::new(format!("/api/v1/namespaces/{}/pods", self.namespace));
         let request = pods.patch_subresource("status", pod, &PatchParams::default(), &patch)?;
-        let response = in_time(self.client.request::<IgnoredAny>(request)).await;
+        let response = in_time(self.changing_client.request::<IgnoredAny>(request)).await;
         response.map(drop).map_err(DiscoveryError::from)
     }
 }

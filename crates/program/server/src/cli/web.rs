@@ -25,7 +25,7 @@ pub(crate) struct WebFlags {
     /// Prefix of all routes [default: the path of --web.external-url]
     #[arg(long = "web.route-prefix", value_name = "PATH", value_parser = route_prefix)]
     pub(crate) route_prefix: Option<String>,
-    /// Fully anchored regular expression for allowed CORS origins [default: all]
+    /// Fully anchored regular expression for the origins whose web pages may query and push [default: none]
     #[arg(long = "web.cors.origin", value_name = "REGEX", value_parser = origins)]
     pub(crate) cors_origin: Option<Arc<Matcher>>,
     #[arg(

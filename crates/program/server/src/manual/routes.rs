@@ -12,9 +12,8 @@ use tokio::sync::OnceCell;
 use super::{CONTENTS, Manual, WebPage};
 
 const NOT_FOUND: (StatusCode, &str) = (StatusCode::NOT_FOUND, "the manual has no such page\n");
-/// A page loads nothing from elsewhere, and runs no script that is written in it.
-const CONTENT_SECURITY: &str =
-    "default-src 'self'; style-src 'unsafe-inline'; object-src 'none'; base-uri 'none'";
+/// A page loads nothing from elsewhere, runs no script that is written in it, and is shown within no other site.
+const CONTENT_SECURITY: &str = "default-src 'self'; style-src 'unsafe-inline'; object-src 'none'; base-uri 'none'; frame-ancestors 'self'";
 /// The sections are almost a megabyte, so a reader who goes from page to page should load them once.
 const SECTIONS_CACHING: &str = "private, max-age=300";
 

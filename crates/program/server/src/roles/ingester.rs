@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use ::ingester::{DataDir, IngesterConfig, IngesterRole, LogConfig, OutdatedPodWatch, PushConfig};
 use cluster::{ClusterSettings, MemberRole, SeriesLimits};
-use config::ValueSources;
 use config::discovery::KubernetesServer;
+use config::{HttpAuthentication, SecretSource, ValueSources};
 use discovery::kubernetes::OwnSet;
 use http_client::StreamDialer;
-use proto::guard::KeylessCalls;
+use proto::guard::{KeylessCalls, OTLP_SERVICE};
 use remote_write_client::{ReceiverClient, RemoteWriteError};
 use session::SessionConfig;
 use tonic::service::Routes;
@@ -20,6 +20,9 @@ use super::{BuiltRole, RoleBuilder};
 use crate::fatal::FatalError;
 use crate::settings::{GivenSettings, ProcessMode, ProcessSettings};
 use crate::{access, listen, memory};
+
+/// Names the file of a token with the right to change Norn's pods. That of a shared pod has none, since its scraper sends it to targets.
+const TOKEN_VARIABLE: &str = "NORN_PODS_TOKEN_FILE";
 
 pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalError> {
     let settings = builder.settings;
@@ -87,11 +90,18 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     builder.reloaded().ingester = Some(Arc::clone(&ingester));
     Ok(BuiltRole {
         http: ingester.http_routes(),
-        grpc: Some(ingester.grpc_routes()),
+        grpc: Some(with_exporters(builder, &ingester)),
         clusters: None,
         role: Box::new(ingester.clone()),
         ingester: Some(ingester),
     })
+}
+
+/// Returns the services of the cluster's port, where exporters of OpenTelemetry are admitted as on their own.
+fn with_exporters(builder: &RoleBuilder<'_>, ingester: &IngesterRole) -> Routes {
+    let exporters = builder.process.admission.for_exporters(ingester.otlp_routes());
+    let router = ingester.grpc_routes().into_axum_router();
+    Routes::from(router.route_service(&format!("/{OTLP_SERVICE}/{{*rest}}"), exporters))
 }
 
 /// Gives an ingester the receivers of remote write.
@@ -165,7 +175,7 @@ fn treat_keyless(builder: &RoleBuilder<'_>, data: &DataDir) -> Result<(), FatalE
     if !data.requires_key() {
         // Members without a key may have to reach it before it can learn the control state.
         builder.guard.treat_keyless(KeylessCalls::Answered);
-    } else if !builder.connector.has_key() {
+    } else if builder.settings.config.norn.cluster.key_file.is_none() {
         return Err(FatalError::usage("norn.cluster.key_file is missing: this cluster requires its key"));
     }
     Ok(())
@@ -210,8 +220,14 @@ fn watch_outdated_pod(builder: &RoleBuilder<'_>, own_set: Option<&Arc<OwnSet>>, 
 async fn own_set(settings: &ProcessSettings) -> Result<Option<Arc<OwnSet>>, FatalError> {
     let Some(name) = &settings.cluster.stateful_set else { return Ok(None) };
     let variable = |name: &str| std::env::var(name).ok();
-    let server = KubernetesServer::own(ValueSources { base_dir: Path::new("."), variable: &variable });
-    let set = OwnSet::connect(&server, name, &settings.node.name).await;
-    set.map(|set| Some(Arc::new(set)))
-        .map_err(|error| FatalError::usage(format!("--kubernetes.stateful-set: {error}")))
+    let mut server = KubernetesServer::own(ValueSources { base_dir: Path::new("."), variable: &variable });
+    let to_error = |error| FatalError::usage(format!("--kubernetes.stateful-set: {error}"));
+    let mut set = OwnSet::connect(&server, name, &settings.node.name).await.map_err(to_error)?;
+    if let (KubernetesServer::Url { http, .. }, Some(file)) = (&mut server, variable(TOKEN_VARIABLE)) {
+        let credentials = SecretSource::File(file.into());
+        http.authentication =
+            Some(HttpAuthentication::Credentials { scheme: "Bearer".to_owned(), credentials });
+        set = set.changing_pods_as(&server).await.map_err(to_error)?;
+    }
+    Ok(Some(Arc::new(set)))
 }

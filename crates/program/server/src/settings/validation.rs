@@ -15,11 +15,11 @@ use promql::ParserOptions;
 use querier::ClusterList;
 use remote_write_client::ReceiverClient;
 
+use super::objstore;
 use super::retention::{RetentionSettings, selector_rules};
-use super::{ProcessMode, objstore};
 use crate::cli::RetentionFlags;
 use crate::fatal::FatalError;
-use crate::{access, clusters_port};
+use crate::{access, other_ports};
 
 /// What is known of the process that runs the compactor, whose flags override the retention of the file.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +42,9 @@ pub fn validate_file(config: &Config) -> Result<Vec<String>, FatalError> {
     }
     ReceiverClient::for_all(&config.remote_write, &Default::default())
         .map_err(|error| FatalError::usage(format!("remote_write: {error}")))?;
-    clusters_port::check_config(&config.norn)?;
+    if config.norn.access_file.is_some() {
+        other_ports::check_file(&config.norn)?;
+    }
     validate(config, CompactorFlags::Unknown, config.norn.alertmanager_file.as_deref())
 }
 
@@ -66,13 +68,9 @@ pub fn validate_named_files(norn: &NornConfig) -> Result<(), FatalError> {
 /// and `alertmanager_file` if it knows of no built-in Alertmanager.
 pub(crate) fn validate_own(
     config: &Config,
-    mode: ProcessMode,
     compactor_flags: Option<&RetentionFlags>,
     alertmanager_file: Option<&Path>,
 ) -> Result<Vec<String>, FatalError> {
-    if mode.has_querier() {
-        clusters_port::check_config(&config.norn)?;
-    }
     validate(config, compactor_flags.map_or(CompactorFlags::Absent, CompactorFlags::Known), alertmanager_file)
 }
 

@@ -7,7 +7,7 @@ use discovery::Config;
 use notifier::NotifierSetup;
 use ruler::{RuleFiles, RuleSyntax, RulerConfig};
 use server::features::FeatureFlags;
-use server::{access, settings, web_access};
+use server::{access, other_ports, settings, web_access};
 use service::ServiceContext;
 use service::files::{FollowedFiles, expand};
 
@@ -110,13 +110,18 @@ pub(super) fn credentials(flags: &DoctorFlags, config: &Config) -> Vec<Finding> 
         let error = access::for_other_clusters(norn, &ServiceContext::new("doctor")).err();
         opened.push(("norn.global.tls", error.map(|error| error.to_string())));
     }
+    let mut open_port = None;
     if let Some(file) = &flags.web_config_file {
-        let error = web_access::read(file, &mut FollowedFiles::default()).err();
-        opened.push(("--web.config.file", error.map(|error| format!("{}: {error}", file.display()))));
+        let read = web_access::read(file, &mut FollowedFiles::default());
+        if read.as_ref().is_ok_and(|(rules, _)| rules.needs_credentials()) {
+            open_port =
+                other_ports::check_file(norn).err().map(|error| Finding::failure(error.to_string(), CORRECT));
+        }
+        opened.push(("--web.config.file", read.err().map(|error| format!("{}: {error}", file.display()))));
     }
     let finding = |(setting, error)| match error {
         Some(error) => Finding::failure(error, "mount or correct the file"),
         None => Finding::Passed(format!("the files of {setting} are valid")),
     };
-    opened.into_iter().map(finding).collect()
+    opened.into_iter().map(finding).chain(open_port).collect()
 }

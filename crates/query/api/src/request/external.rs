@@ -21,7 +21,7 @@ pub struct External {
     pub url: String,
     /// The port that it listens on, if it scrapes targets itself: those on its machine are shown as reached from outside.
     pub port: Option<u16>,
-    /// A matcher of origins whose web pages may call the API; `None` for all.
+    /// A matcher of origins whose web pages may call the API; `None` for none.
     pub origins: Option<Arc<Matcher>>,
 }
 
@@ -72,7 +72,7 @@ pub(crate) async fn cross_origin(
             headers.insert(name, HeaderValue::from_static(value));
         }
         let is_allowed = |allowed: &Arc<Matcher>| origin.to_str().is_ok_and(|origin| allowed.matches(origin));
-        if origins.as_ref().is_none_or(is_allowed) {
+        if origins.as_ref().is_some_and(is_allowed) {
             headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
         }
     }

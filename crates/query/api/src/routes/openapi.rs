@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use crate::request::external::cross_origin;
 
-/// Adds the route of the document that describes `routes`. Web pages of `origins` may read it; `None` allows all.
+/// Adds the route of the document that describes `routes`. Web pages of `origins` may read it.
 pub fn with_openapi(routes: RouteTable, external_url: &str, origins: Option<Arc<Matcher>>) -> RouteTable {
     // The document lists its own route too.
     let draft = own_route(Bytes::new());

@@ -425,12 +425,12 @@ async fn large_answers_are_compressed_for_those_who_ask() {
 }
 
 #[tokio::test]
-async fn pages_of_other_origins_may_ask() {
+async fn pages_of_other_origins_may_not_read() {
     let router = routes(Memory::new());
     let request =
         Request::options("/api/v1/labels").header(header::ORIGIN, "http://x").body(Body::empty()).unwrap();
     let (status, headers, _) = send(&router, request).await;
-    assert_eq!((status, &headers[header::ACCESS_CONTROL_ALLOW_ORIGIN]), (204, &"http://x".parse().unwrap()));
+    assert_eq!((status, headers.get(header::ACCESS_CONTROL_ALLOW_ORIGIN)), (204, None));
 }
 
 #[tokio::test]
