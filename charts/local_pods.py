@@ -20,6 +20,8 @@ READY_SECONDS = 180
 # The ports of _containers.tpl.
 PORT = re.compile(r":(4317|909[056]|91[0-6][05])\b")
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+# Kubernetes fills the Secret of an account.
+TOKEN = {"token": "unused"}
 
 
 def get(url: str) -> tuple[int, str]:
@@ -46,7 +48,7 @@ class LocalPods:
         self.folder = lab.home
         self.release = release
         rendered = release.named("ConfigMap", "Secret").items()
-        self.files = given | {name: one.get("data") or one["stringData"] for name, one in rendered}
+        self.files = given | {name: one.get("data") or one.get("stringData", TOKEN) for name, one in rendered}
         self.ports: dict[tuple[str, str], int] = {}
         self.processes = Processes(lab, ".")
         # A container has only the variables that the chart gives it.

@@ -20,6 +20,7 @@ SUITES = [
     "test_modes",
     "test_platform",
     "test_readiness",
+    "test_security",
     "test_start",
     "test_tenants",
     "test_upgrade",
@@ -77,6 +78,10 @@ REFUSED = [
             "scraper": {"extraEnv": [{"name": "HTTPS_PROXY", "value": "http://proxy"}]},
         },
         "only scraper.extraEnv has HTTPS_PROXY",
+    ),
+    (
+        {**BUCKET, "otherClusters": {"served": True}, "web": {"configSecret": "a", "client": {"basic_auth": {"username": "u"}}}},
+        "otherClusters.allowUnauthenticated",
     ),
     ({"mode": "spoke"}, "remote_write is missing"),
     ({**SPOKE, "ruleFiles": {"a.yml": {"groups": []}}}, "ruleFiles has no effect in mode spoke"),

@@ -126,7 +126,10 @@ class Additions(unittest.TestCase):
 
     def test_whatever_leads_to_a_querier_follows_its_path(self) -> None:
         monitoring = {"dataSource": {"enabled": True}}
-        values = {"querier": {"extraArgs": {"web.external-url": "https://a/ui/"}}, "ingress": {"enabled": True}}
+        values = {
+            "querier": {"extraArgs": {"web.external-url": "https://a/ui/"}},
+            "ingress": {"enabled": True, "proxyAuthenticates": True},
+        }
         release = Release(BUCKET, preset("eks"), values, {"metaMonitoring": monitoring})
         [source] = release.file("norn-data-source.yaml", "norn-data-source")["datasources"]
         self.assertEqual(source["url"], "http://norn.monitoring:9090/ui")

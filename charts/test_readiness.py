@@ -31,11 +31,6 @@ class Readiness(unittest.TestCase):
             command = " ".join(release.pod(workload)["containers"][0]["startupProbe"]["exec"]["command"])
             self.assertIn(f"kubectl -n monitoring {call} -- {command}", release.notes)
 
-    def test_ingesters_may_delete_only_their_own_pods(self) -> None:
-        rules = Release(BUCKET, {"ingester": {"replicas": 6}}).named("Role")["norn-ingester"]["rules"]
-        [rule] = [rule for rule in rules if "delete" in rule["verbs"]]
-        self.assertEqual((rule["resources"], rule["resourceNames"]), (["pods"], [f"norn-ingester-{n}" for n in range(6)]))
-
     def test_the_notes_name_a_number_of_ingesters_that_gives_no_room(self) -> None:
         self.assertIn("5 ingesters have no more room for series than 3", Release(BUCKET, {"ingester": {"replicas": 5}}).notes)
         for replicas in (3, 6):

@@ -145,6 +145,8 @@ class Start(unittest.TestCase):
     def test_one_pod(self) -> None:
         self.start("single", SINGLE)
         self.start("spoke", SPOKE)
+        guarded = {"clusterKey": CLUSTER["clusterKey"], "web": {key: CLUSTER["web"][key] for key in ("configSecret", "client")}}
+        self.start("guarded", preset("single"), guarded)
 
     def test_a_cluster_and_after_its_death_its_history(self) -> None:
         cluster = self.start("cluster", CLUSTER)

@@ -35,6 +35,9 @@ kube-prometheus-stack:
   # This monitor needs a Service that the operator maintains. Norn finds kubelets through the nodes.
   kubelet:
     serviceMonitor: {enabled: false}
+  # CoreDNS asks for no token, and its monitor would send Norn's without TLS.
+  coreDns:
+    serviceMonitor: {bearerTokenFile: ""}
   # Most clusters hide these from pods, so their "down" alerts would always fire.
   kubeControllerManager: {enabled: false}
   kubeScheduler: {enabled: false}

@@ -164,7 +164,8 @@ secretNamespaces: []
 # cloud identity [default: that of the release]
 fileNamespaces: []
 
-# The key by which Norn's processes know one another, and commands like norn drain. It is made at the first installation.
+# The key by which Norn's processes know one another, and commands like norn drain. It is made when it is first needed: in the
+# modes single and readonly, only with web.configSecret or access.
 clusterKey:
   # -- Secret with one or more keys, one a line, under the name `key`
   existingSecret: ""
@@ -330,6 +331,8 @@ service:
   trafficDistribution: PreferClose
 ingress:
   enabled: false
+  # -- Something in front of Norn, such as oauth2-proxy, authenticates every request. Otherwise Norn must ask for credentials: see web
+  proxyAuthenticates: false
   ingressClassName: ""
   annotations: {}
   hosts: []
@@ -340,6 +343,8 @@ ingress:
 route:
   main:
     enabled: false
+    # -- As for ingress
+    proxyAuthenticates: false
     annotations: {}
     hostnames: []
     parentRefs: []

@@ -8,6 +8,9 @@ norn:
   {{- if ne $mode "hub" }}
   cluster:
     name: {{ include "norn.clusterName" . | quote }}
+    {{- if include "norn.hasKey" . }}
+    key_file: /etc/norn/cluster-key/key
+    {{- end }}
   {{- end }}
   {{- if eq $mode "cluster" }}
     {{- $set := include "norn.setName" (dict "root" . "component" "ingester") }}
@@ -17,7 +20,6 @@ norn:
       {{- range until 3 }}
       - {name: {{ $set }}-{{ . }}, address: "{{ $set }}-{{ . }}.{{ $name }}-ingester:9095"}
       {{- end }}
-    key_file: /etc/norn/cluster-key/key
     {{- with .Values.clusterTls }}
     {{- if .enabled }}
     tls:

@@ -144,7 +144,10 @@ env:
   - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
   # Kubernetes copies it from the node since 1.35; before, ingesters ask for it.
   - {name: ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
-  {{- if include "norn.isCluster" .root }}
+  {{- if and (eq .role "ingester") (not $values.separateRoles) }}
+  - {name: NORN_PODS_TOKEN_FILE, value: /etc/norn/pods-token/token}
+  {{- end }}
+  {{- if include "norn.hasKey" .root }}
   # Commands that run in the pod find the cluster and its key by it.
   - {name: NORN_CONFIG_FILE, value: /etc/norn/config/norn.yml}
   {{- end }}

@@ -1,4 +1,12 @@
-{{/* Load balancers. All take root and key, which is "service" or "otherClusters.service". */}}
+{{/* Who can reach Norn from outside. Those for load balancers take root and key, which is "service" or "otherClusters.service". */}}
+
+{{/* Not empty if HTTP is known to refuse strangers. The chart cannot read web.yml, but Norn's own pods must present whatever it asks for. */}}
+{{- define "norn.asksForCredentials" -}}
+{{- $client := .Values.web.configSecret | empty | ternary dict .Values.web.client -}}
+{{- $asks := or $client.basic_auth .Values.access -}}
+{{- range (.Values.access).grants }}{{ if .anonymous }}{{ $asks = false }}{{ end }}{{ end -}}
+{{ if or $asks ($client.tls_config).cert_file }}true{{ end }}
+{{- end }}
 
 {{/* The values of that Service as JSON, with isOpen if it asks callers for no credentials and isInternal. */}}
 {{- define "norn.exposure" -}}
@@ -7,8 +15,8 @@
 {{- $credentials := ($values.otherClusters.tls).client_ca_file -}}
 {{- if eq .key "service" -}}
 {{- $service = deepCopy $values.service -}}
-{{- /* The chart cannot read web.yml, but Norn's own pods must present whatever it asks for. */ -}}
-{{- $credentials = and $values.web.configSecret (or $values.web.client.basic_auth ($values.web.client.tls_config).cert_file) -}}
+{{- /* With tokens alone a load balancer stays internal, so that no upgrade makes one public. */ -}}
+{{- $credentials = and (include "norn.asksForCredentials" .root) $values.web.configSecret (or $values.web.client.basic_auth ($values.web.client.tls_config).cert_file) -}}
 {{- end -}}
 {{- $_ := set $service "isOpen" (empty $credentials) -}}
 {{- $isPublic := regexMatch `internet-facing|load-balancer-internal":"false"|load-balancer-type":"External"` (toJson $service.annotations) -}}

@@ -9,9 +9,16 @@ So every value that charts/released/reused-defaults.yaml lacks may be absent.
 {{ .Values.mode | default "cluster" }}
 {{- end }}
 
-{{/* Not empty if there are ingesters, and with them a cluster key. */}}
+{{/* Not empty if there are ingesters. */}}
 {{- define "norn.isCluster" -}}
 {{ if eq (include "norn.mode" .) "cluster" }}true{{ end }}
+{{- end }}
+
+{{/* Not empty if there is a cluster key. One pod has it only if its gRPC port would be a way around the credentials of HTTP. */}}
+{{- define "norn.hasKey" -}}
+{{- $flags := (.Values.standalone).extraArgs | default dict -}}
+{{- $hasPort := or (has (include "norn.mode" .) (list "single" "readonly")) (and (eq (include "norn.mode" .) "spoke") (hasKey $flags "grpc.listen-address")) -}}
+{{ if or (include "norn.isCluster" .) (and $hasPort (or .Values.web.configSecret .Values.access (hasKey $flags "web.config.file"))) }}true{{ end }}
 {{- end }}
 
 {{/* Not empty if it starts from the bucket of another cluster, and writes nothing to it. */}}
@@ -118,6 +125,15 @@ app.kubernetes.io/component: {{ .root.Values.separateRoles | ternary .role (incl
 {{- range $key, $reason := include "norn.unusedValues" (dict "root" . "severity" "error") | fromJson }}{{ fail (printf "%s has no effect %s: remove it" $key $reason) }}{{ end -}}
 {{- if and (ne $mode "spoke") (not (dig "persistentVolume" "enabled" true ($values.standalone | default dict))) }}{{ fail "standalone.persistentVolume.enabled can be false only in mode spoke: remove it" }}{{ end -}}
 {{- include "norn.checkReceiverEnv" . -}}
+{{- $others := $values.otherClusters -}}
+{{- if and $others.served (include "norn.asksForCredentials" .) (not (or ($others.tls).client_ca_file $others.allowUnauthenticated ($values.web.roleSecrets).querier (($values.prometheusConfig.norn).global))) -}}
+  {{- fail "otherClusters.served would be a way around the credentials, so the querier would not start: set otherClusters.tls.client_ca_file, or otherClusters.allowUnauthenticated with networkPolicy.clustersFrom" -}}
+{{- end -}}
+{{- range $key, $entrance := dict "ingress" $values.ingress "route.main" $values.route.main -}}
+  {{- if and $entrance.enabled (not (or $entrance.proxyAuthenticates (include "norn.asksForCredentials" $))) -}}
+    {{- fail (printf "%s needs a Norn that is known to ask everybody for credentials: set web.configSecret and web.client, and give access no anonymous grant. If something in front of Norn authenticates every request, set %s.proxyAuthenticates=true" $key $key) -}}
+  {{- end -}}
+{{- end -}}
 {{- $type := include "norn.storeType" . -}}
 {{- range $key, $value := dict "objectStore.region" $store.region "objectStore.insecure" $store.insecure "objectStore.existingSecret" (and $store.bucket $store.existingSecret) "minio.enabled" $values.minio.enabled -}}
   {{- if and $value (ne $type "S3") }}{{ fail (printf "%s is only for objectStore.type S3, not %s: remove it" $key $type) }}{{ end -}}

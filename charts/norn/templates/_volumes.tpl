@@ -34,7 +34,7 @@
 
 {{/* What a caller of the ingesters needs. Takes root, role and optional. */}}
 {{- define "norn.memberMounts" }}
-{{- if include "norn.isCluster" .root }}
+{{- if include "norn.hasKey" .root }}
 - {name: cluster-key, path: /etc/norn/cluster-key, source: {secret: {secretName: {{ include "norn.keySecret" .root }}{{ if .optional }}, optional: true{{ end }}}}}
 {{- end }}
 {{- if .root.Values.clusterTls.enabled }}
@@ -64,6 +64,10 @@
 {{- $name := include "norn.fullname" .root }}
 {{- include "norn.configMounts" (dict "root" .root "name" $name) }}
 {{- include "norn.credentialMounts" . }}
+{{- if and (eq .role "ingester") (not .root.Values.separateRoles) }}
+{{- /* Since the item is named, the pod waits until Kubernetes has written the token. */}}
+- {name: pods-token, path: /etc/norn/pods-token, source: {secret: {secretName: {{ $name }}-pods, items: [{key: token, path: token}]}}}
+{{- end }}
 {{- with include "norn.ownWebSecret" . }}
 - {name: web-{{ $.role }}, path: /etc/norn/own-web, source: {secret: {secretName: {{ . }}}}}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- if and (include "norn.isCluster" .) (not .Values.clusterKey.existingSecret) }}
+{{- if and (include "norn.hasKey" .) (not .Values.clusterKey.existingSecret) }}
 {{- $name := include "norn.keySecret" . }}
 {{- /* Jobs of both, and not a template: with Argo CD no template sees what is there, and would make another key each time. */}}
 # Makes the Secret with the cluster key unless there is one. It stays when the release goes.

@@ -58,7 +58,7 @@ subjects:
 {{- end }}
 {{- if include "norn.isCluster" . }}
 ---
-# An ingester asks whether its pod comes back, and says which pods nobody reaches. Until it is in a cluster, it replaces its outdated pod.
+# An ingester asks whether its pod comes back, and where other pods are.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -66,15 +66,6 @@ metadata:
 rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "norn.setName" (dict "root" . "component" "ingester") }}], verbs: [get]}
   - {apiGroups: [""], resources: [pods], verbs: [get]}
-  - {apiGroups: [""], resources: [pods/status], verbs: [patch]}
-  {{- $set := include "norn.setName" (dict "root" . "component" "ingester") }}
-  - apiGroups: [""]
-    resources: [pods]
-    verbs: [delete]
-    resourceNames:
-      {{- range until (include "norn.replicas" (dict "root" . "component" "ingester") | int) }}
-      - {{ $set }}-{{ . }}
-      {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -83,6 +74,46 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-ingester}
 subjects:
   - {kind: ServiceAccount, name: {{ $main }}, namespace: {{ $namespace }}}
+{{- $changer := printf "%s-pods" $name }}
+{{- $pods := list }}
+{{- range until (include "norn.replicas" (dict "root" . "component" "ingester") | int) }}
+{{- $pods = append $pods (printf "%s-%d" (include "norn.setName" (dict "root" $ "component" "ingester")) .) }}
+{{- end }}
+{{- if not .Values.separateRoles }}
+---
+# A pod has one account, and the scraper in a shared pod sends its token to targets. So only the ingester gets that of a second one.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "norn.metadata" (dict "root" . "name" $changer "component" "ingester") | nindent 2 }}
+automountServiceAccountToken: false
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "norn.metadata" (dict "root" . "name" $changer "component" "ingester") | nindent 2 }}
+  annotations:
+    kubernetes.io/service-account.name: {{ $changer }}
+type: kubernetes.io/service-account-token
+{{- end }}
+---
+# An ingester says which pods nobody reaches. Until it is in a cluster, it replaces its outdated pod.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "norn.metadata" (dict "root" . "name" $changer "component" "ingester") | nindent 2 }}
+rules:
+  {{- /* The pods of the queriers' own Deployment have random names. */}}
+  - {apiGroups: [""], resources: [pods/status], verbs: [patch]{{ if not .Values.separateRoles }}, resourceNames: {{ toJson $pods }}{{ end }}}
+  - {apiGroups: [""], resources: [pods], verbs: [delete], resourceNames: {{ toJson $pods }}}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "norn.metadata" (dict "root" . "name" $changer "component" "ingester") | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $changer }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ .Values.separateRoles | ternary $main $changer }}, namespace: {{ $namespace }}}
 {{- end }}
 {{- if or (include "norn.isCluster" .) (.Values.storageClass).create }}
 ---
