@@ -132,7 +132,8 @@ def measure_tenants(lab: Lab, norn: str, count: int) -> Figures:
         return {"token_sha256": hashlib.sha256(name.encode()).hexdigest(), "name": name, "tenants": tenants, "may": may}
 
     grants = [make_grant(f"team-{number}", [f"team-{number}"], ["read"]) for number in range(count)]
-    cluster = LocalCluster(lab, norn, cluster={"shards": SHARDS})
+    cluster = LocalCluster(lab, norn, cluster={"shards": SHARDS, "key_file": "cluster.key"})
+    (cluster.home / "cluster.key").write_text("0123456789abcdef")
     access = cluster.file("access.yml", {"grants": [*grants, make_grant("platform", "all", ["read", "write", "admin"])]})
     cluster.sections["access_file"] = str(access)
     cluster.headers = {"Authorization": "Bearer platform"}

@@ -51,8 +51,8 @@ const CLIENTS: [(&str, &str); 10] = [
     ("alertmanagers", "{path_prefix: /NAME, static_configs: [{targets: ['PEER']}], KEYS}"),
     ("webhook_configs", "{url: 'URL', http_config: {KEYS}}"),
 ];
-/// The places that only one kind of client has.
-const SINGLE_PLACES: [(&str, &str); 22] = [
+/// Entries with a secret that only one kind of client has.
+const SPECIAL_ENTRIES: [(&str, &str); 22] = [
     (
         "jobs",
         "{job_name: NAME, params: {auth: [SECRET, SECRET]}, static_configs: [{targets: ['PEER'], labels: {namespace: a}}]}",
@@ -152,7 +152,7 @@ impl GeneratedFiles {
 
     fn add_peer(&mut self, peer: &str, dir: &Path) {
         let mut templates: Vec<(&str, String)> =
-            SINGLE_PLACES.map(|(list, entry)| (list, entry.to_owned())).into();
+            SPECIAL_ENTRIES.map(|(list, entry)| (list, entry.to_owned())).into();
         for (list, client) in CLIENTS {
             templates.extend(
                 KEYS.map(|keys| (list, client.replace("URL", "http://PEER/a").replace("KEYS", keys))),

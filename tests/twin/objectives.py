@@ -68,7 +68,9 @@ class ClusterWithTenants(LocalCluster):
         ]
         if not self.running:
             self.file("access.yml", {"grants": grants})
+            (self.home / "cluster.key").write_text("0123456789abcdef")
         sections = json.loads(super().config(name).read_text())["norn"]
+        sections["cluster"]["key_file"] = "cluster.key"
         return self.file(f"{name}.yml", {"norn": sections | {"access_file": "access.yml"}})
 
     def ask(self, path: str, **parameters: object) -> Any:

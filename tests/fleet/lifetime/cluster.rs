@@ -37,6 +37,8 @@ pub(super) struct LifetimeCluster {
 
 impl LifetimeCluster {
     pub(super) fn new(dir: &Path, earlier_release: Option<PathBuf>) -> Self {
+        // The cluster may get an access file, which needs a key.
+        fs::write(dir.join("cluster.key"), "0123456789abcdef").expect("a file");
         let grant = json!({"anonymous": true, "tenants": "all", "may": ["read", "write", "admin"]});
         fs::write(dir.join("access.yml"), json!({"label": "team", "grants": [grant]}).to_string())
             .expect("a file");
@@ -76,7 +78,7 @@ impl LifetimeCluster {
     fn configure(&self, name: &str) {
         let ingesters = INGESTERS.map(|name| json!({"name": name, "address": self.address(name, 1)}));
         let mut norn = json!({
-            "cluster": {"name": "life", "shards": self.shards, "ingesters": ingesters},
+            "cluster": {"name": "life", "shards": self.shards, "ingesters": ingesters, "key_file": "cluster.key"},
             "node": {
                 "name": name,
                 "http_listen_address": self.address(name, 0),
@@ -156,9 +158,9 @@ impl LifetimeCluster {
         let mut command = norn_command();
         for word in words {
             match *word {
-                "CLUSTER" => {
-                    command.args(INGESTERS.map(|name| format!("--cluster.address={}", self.address(name, 1))))
-                }
+                "CLUSTER" => command
+                    .args(INGESTERS.map(|name| format!("--cluster.address={}", self.address(name, 1))))
+                    .arg(format!("--cluster.key-file={}", self.dir.join("cluster.key").display())),
                 word => command.arg(word),
             };
         }
