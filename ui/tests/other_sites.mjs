@@ -12,12 +12,12 @@ const page = await browser.newPage();
 
 /** Returns whether the page can read the answer to a request. */
 const canRead = (url, options) =>
-  page.evaluate(([url, options]) => fetch(url, options).then(() => true, () => false), [url, options]);
+  page.evaluate((request) => fetch(...request).then(() => true, () => false), [url, options]);
 
 /** Returns the status of a POST that needs no preflight, as that of a form. The page itself does not see it. */
 async function postBlindly(url, body) {
   const response = page.waitForResponse(url);
-  await page.evaluate(([url, body]) => void fetch(url, { method: 'POST', mode: 'no-cors', body }).catch(() => {}), [url, body]);
+  await canRead(url, { method: 'POST', mode: 'no-cors', body });
   return (await response).status();
 }
 
