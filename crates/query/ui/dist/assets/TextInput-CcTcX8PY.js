@@ -1,1 +1,0 @@
-import{It as e,Mt as r,Rt as n}from"./index-BYDTJXX6.js";import{t}from"./InputBase-99zL8Rwv.js";var i=n(),a=r(r=>{let n=e([`Input`,`InputWrapper`,`TextInput`],null,r);return i.jsx(t,{component:`input`,...n,__staticSelector:`TextInput`})});a.classes=t.classes,a.displayName=`@mantine/core/TextInput`;export{a as t};
