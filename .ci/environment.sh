@@ -70,7 +70,7 @@ conda_program() {
 
 # usage: python_packages NAME REQUIREMENTS; their programs are in PATH until the stage ends.
 python_packages() {
-    [ -x "$cache/$1/bin/python" ] || python3 -m venv "$cache/$1"
+    [ "$("$cache/$1/bin/python" --version 2>/dev/null)" = "$(python3 --version)" ] || python3 -m venv --clear "$cache/$1"
     "$cache/$1/bin/pip" install -q -r "$2"
     PATH=$cache/$1/bin:$PATH
 }
@@ -94,11 +94,11 @@ install_vmagent() {
     [ -x "${NORN_TEST_PROMETHEUS%/*}/vmagent" ] || bench/get-peers "$cache/norn-peers" victoria-metrics
 }
 
-# The newest Azurite needs Node 22. The stand-in for Google Cloud Storage makes its key with openssl.
+# The stand-in for Google Cloud Storage makes its key with openssl.
 install_emulators() {
     debian_packages openssl
     [ -x "$NORN_TEST_AZURITE" ] ||
-        npm install --prefix "$cache/norn-azurite" --ignore-scripts --no-audit --no-fund --loglevel=error azurite@3.35.0
+        npm install --prefix "$cache/norn-azurite" --ignore-scripts --no-audit --no-fund --loglevel=error azurite@3.38.0
 }
 
 install_peers() {

@@ -38,7 +38,7 @@ async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
             request = await reader.readuntil(b"\r\n\r\n")
             requests[request.split()[1]].append(time.monotonic())
             writer.write(RESPONSE)
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         writer.close()
 
 

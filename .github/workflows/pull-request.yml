@@ -23,14 +23,15 @@ jobs:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - uses: actions/setup-node@v5
-        with: {node-version: 22}
+        with: {node-version: 26}
       - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
-      - name: Install the toolchain of rust-toolchain.toml, and Python's venv
+      # Debian's Python is older than .python-version, and the builds of actions/setup-python need Ubuntu's C library.
+      - name: Install the versions of rust-toolchain.toml and .python-version
         run: |
           rustup toolchain install --no-self-update
-          apt-get update -q
-          apt-get install -q -y --no-install-recommends python3-venv
+          micromamba create -q -y -p /opt/python -c conda-forge "python=$(cat .python-version)"
+          echo /opt/python/bin >>"$GITHUB_PATH"
       - name: Build where the cache looks
         run: echo "CARGO_TARGET_DIR=$PWD/target" >>"$GITHUB_ENV"
       # Keeps the compiled dependencies, for the tests and for Clippy.

@@ -55,6 +55,8 @@ jobs:
       - uses: actions/download-artifact@v8
         with: {path: dist, merge-multiple: true}
       - uses: azure/setup-helm@v5
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - name: Name the image and the version
         run: |
           echo "NORN_IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"

@@ -35,5 +35,5 @@ class MemoryWatch(threading.Thread):
             while True:
                 self.peak_percent = max(self.peak_percent, 100 * read_anonymous_bytes(self.pid) / self.limit_bytes)
                 time.sleep(WATCH_SECONDS)
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return

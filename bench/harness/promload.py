@@ -27,7 +27,7 @@ class Promload:
         self.lab = lab
         self.path = path
 
-    def start(self, command: str, **flags: object) -> "subprocess.Popen[bytes]":
+    def start(self, command: str, **flags: object) -> subprocess.Popen[bytes]:
         words = [self.path, command]
         for flag, values in flags.items():
             words += [f"--{flag.replace('_', '-')}={value}" for value in (values if isinstance(values, list) else [values])]
@@ -39,7 +39,7 @@ class Promload:
         return report_of(self.start(command, **flags))
 
 
-def report_of(promload: "subprocess.Popen[bytes]") -> Any:
+def report_of(promload: subprocess.Popen[bytes]) -> Any:
     """Waits for the load generator; fails unless all its checks passed."""
     output = promload.communicate()[0].decode()
     if promload.returncode != 0:

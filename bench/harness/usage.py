@@ -32,7 +32,7 @@ class Usage:
         for name, readings in self.readings.items():
             readings.append(Reading(now, self.system.cpu(name), self.system.megabytes("RssAnon", name)))
 
-    def select(self, start: float, end: float) -> "Usage":
+    def select(self, start: float, end: float) -> Usage:
         part = Usage(self.system)
         for name, readings in self.readings.items():
             part.readings[name] = [reading for reading in readings if start <= reading.at <= end]

@@ -117,7 +117,7 @@ class Round:
     light_errors: list[str] = dataclasses.field(default_factory=list)
     failed_probes: list[str] = dataclasses.field(default_factory=list)
 
-    def run(self) -> "Round":
+    def run(self) -> Round:
         """Returns itself, so that it can run in another process."""
         self.answers = [describe(response) for response in asyncio.run(self.open_dashboards())]
         return self
@@ -158,7 +158,7 @@ class Round:
             self.failed_probes += await asyncio.to_thread(probe, self.probed_urls)
             await asyncio.sleep(PROBE_PAUSE_SECONDS)
 
-    def list_failures(self, alone: "Round") -> list[str]:
+    def list_failures(self, alone: Round) -> list[str]:
         """Returns the panels that have failed, or lack something that they have alone."""
         triples = zip(self.panels, self.answers, alone.answers)
         return [f"{panel.name}: {own}, and alone {other}" for panel, own, other in triples if own.error or own != other]

@@ -146,7 +146,7 @@ class Data:
             yield start, replaced
             start = replaced
 
-    def target(self, start: int, interval: int = 30_000, /, **labels: str) -> "Target":
+    def target(self, start: int, interval: int = 30_000, /, **labels: str) -> Target:
         return Target(self, start, FOREVER, interval, self.random.randrange(interval), {"cluster": "prod", **labels})
 
     def hours(self, start: int, end: int) -> Iterator[tuple[int, bytes]]:
@@ -193,7 +193,7 @@ class Target:
     phase: int
     labels: dict[str, str]
 
-    def part(self, start: int = 0, end: int = FOREVER, /, **labels: str) -> "Target":
+    def part(self, start: int = 0, end: int = FOREVER, /, **labels: str) -> Target:
         """Returns a part with more labels, or with a shorter life."""
         return dataclasses.replace(self, start=max(start, self.start), end=min(end, self.end), labels=self.labels | labels)
 

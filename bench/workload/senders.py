@@ -33,7 +33,7 @@ class Sender:
         header_bytes = len(self.template) - ends[-1]
         self.sample_positions = header_bytes + ends[:, None] + np.arange(-len(sample), 0)
 
-    def push(self, url: str, at: float, user_agent: str) -> "Push":
+    def push(self, url: str, at: float, user_agent: str) -> Push:
         """All senders have one address here, so a server can tell them apart only by the user agent."""
         times_ms = np.full(len(self.page.labels), round(at * 1000))
         body = self.template.copy()

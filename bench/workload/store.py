@@ -39,7 +39,7 @@ class Store:
     ports: list[int] = dataclasses.field(default_factory=list)
 
     @staticmethod
-    def open(directory: Path) -> "Store":
+    def open(directory: Path) -> Store:
         return Store(directory.resolve(), **json.loads((directory / "data.json").read_text()))
 
     def save(self) -> None:

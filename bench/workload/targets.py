@@ -118,8 +118,7 @@ class Targets:
         server.close()
 
     async def answer_requests(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        # The server's end cancels this, for which Python 3.11 would print a traceback for each connection.
-        with contextlib.closing(writer), contextlib.suppress(ConnectionError, EOFError, asyncio.CancelledError):
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError, EOFError):
             while True:
                 request = await reader.readuntil(b"\r\n\r\n")
                 number = int(request.split()[1].removeprefix(b"/"))

@@ -49,7 +49,7 @@ class Accident:
     cluster: Cluster
     job: str
     random: random.Random
-    numbers: "itertools.count[int]" = field(default_factory=itertools.count)
+    numbers: itertools.count[int] = field(default_factory=itertools.count)
     statuses: Counter[int] = field(default_factory=Counter)
     # The samples of each batch: those that were acknowledged, and those that were sent.
     acknowledged: Counter[int] = field(default_factory=Counter)
