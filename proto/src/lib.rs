@@ -52,39 +52,48 @@ macro_rules! package {
 
 package!(
     /// Raft between replicas.
-    raft, "norn.raft.v1"
+    raft,
+    "norn.raft.v1"
 );
 package!(
     /// The control group.
-    control, "norn.control.v1"
+    control,
+    "norn.control.v1"
 );
 package!(
     /// State of alerting rules.
-    alerts, "norn.alerts.v1"
+    alerts,
+    "norn.alerts.v1"
 );
 package!(
     /// State of the notifiers.
-    notifications, "norn.notifications.v1"
+    notifications,
+    "norn.notifications.v1"
 );
 package!(
     /// Appending samples to shards.
-    ingest, "norn.ingest.v1"
+    ingest,
+    "norn.ingest.v1"
 );
 package!(
     /// Reading samples, labels and metadata.
-    store, "norn.store.v1"
+    store,
+    "norn.store.v1"
 );
 package!(
     /// PromQL for other roles.
-    query, "norn.query.v1"
+    query,
+    "norn.query.v1"
 );
 package!(
     /// Status of scrape targets.
-    scrape, "norn.scrape.v1"
+    scrape,
+    "norn.scrape.v1"
 );
 package!(
     /// Status of rule groups.
-    rules, "norn.rules.v1"
+    rules,
+    "norn.rules.v1"
 );
 
 /// Packages that refer to messages of one another, in the paths that the generated code expects.

@@ -332,7 +332,7 @@ pub(crate) async fn show_idle(
     loop {
         count_targets(metrics, &targets.borrow_and_update(), &HashMap::new());
         if targets.changed().await.is_err() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
     }
 }

@@ -220,7 +220,7 @@ pub(crate) async fn run(args: Query) -> Result<bool, LoadError> {
                 let (left, shared) = (left.clone(), shared.clone());
                 tokio::spawn(async move {
                     let mut times = Vec::new();
-                    while left.fetch_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok() {
+                    while left.try_update(Relaxed, Relaxed, |n| n.checked_sub(1)).is_ok() {
                         let t = Instant::now();
                         fetch(&shared.0, &shared.1, &shared.2, &shared.3).await?;
                         times.push(t.elapsed().as_micros() as u32);

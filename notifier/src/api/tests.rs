@@ -104,8 +104,7 @@ async fn answers_are_those_of_alertmanager() {
         let mut ours = serde_json::from_str(&text).unwrap_or(Value::Null);
         let now = Timestamp::from(model::TimestampMs::now());
         normal(&mut ours, &|text| {
-            text.parse::<Timestamp>()
-                .is_ok_and(|time| (now - time).abs().get_seconds().abs() < 60 && now >= time)
+            text.parse::<Timestamp>().is_ok_and(|time| (now - time).as_secs() < 60 && now >= time)
         });
         let mut theirs = case["answer"].clone();
         normal(&mut theirs, &|text| text.starts_with(RECORDED_AT));

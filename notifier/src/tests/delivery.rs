@@ -30,7 +30,7 @@ async fn receiver(failures: u32) -> (String, mpsc::UnboundedReceiver<Got>) {
     let take = move |headers: HeaderMap, body: Bytes| async move {
         let key = headers["idempotency-key"].to_str().expect("a text").to_owned();
         sender.send((key, serde_json::from_slice(&body).expect("JSON"))).expect("the test listens");
-        let fails = left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
+        let fails = left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
         if fails { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::OK }
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");

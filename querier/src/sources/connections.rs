@@ -225,7 +225,7 @@ impl EntryConnections {
         let call = |channel| call(heard.observing(channel));
         let begun = Arc::new(Notify::new());
         // A response that has begun is waited for only where pings would find a dead connection.
-        let noticed = Some(&begun).filter(|_| self.pings == Pings::Sent);
+        let noticed = (self.pings == Pings::Sent).then_some(&begun);
         let first =
             self.try_in_order(Arc::clone(&usual), addresses, |channel| call(noticing(channel, noticed)));
         let second = async {

@@ -149,7 +149,7 @@ impl OwnedNotices {
     /// Keeps the alerts of rules without a result firing. Runs beside the evaluations until it is dropped.
     pub(crate) async fn keep_firing(&self) -> Infallible {
         if self.rules.is_empty() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
         // A slow Alertmanager must not hold up the alert state, nor the other way round.
         tokio::select! {

@@ -78,14 +78,16 @@ async fn respond(
     if shared.faults.take_slow_down() {
         shared.counting.add(CountedRequest::Slowed, 1);
         let error = s3_error!(SlowDown, "Please reduce your request rate.");
-        return error.to_http_response().map_err(|error| HttpError::new(Box::new(error)));
+        return error.to_http_response().map_err(|error| HttpError::from_std_error(Box::new(error)));
     }
     if let Err(error) = shared.faults.check_storage(request.method(), request.uri().path()) {
-        return error.to_http_response().map_err(|error| HttpError::new(Box::new(error)));
+        return error.to_http_response().map_err(|error| HttpError::from_std_error(Box::new(error)));
     }
     let is_put = request.method() == Method::PUT;
     if is_put && shared.faults.refuses_put(request.headers()) {
-        return s3_error!(AccessDenied).to_http_response().map_err(|error| HttpError::new(Box::new(error)));
+        return s3_error!(AccessDenied)
+            .to_http_response()
+            .map_err(|error| HttpError::from_std_error(Box::new(error)));
     }
     let fault = shared.faults.take_response_fault();
     if let Some(ResponseFault::BadRequest(code)) = fault {
@@ -96,7 +98,7 @@ async fn respond(
     let response = service.call(request.map(Body::from)).await?;
     if is_put && response.status().is_success() && shared.faults.take_drop() {
         shared.counting.add(CountedRequest::Dropped, 1);
-        return Err(HttpError::new("dropped after commit, as the test wished".into()));
+        return Err(HttpError::from_std_error("dropped after commit, as the test wished".into()));
     }
     match fault {
         Some(fault) => spoil_body(response, fault).await,
@@ -107,7 +109,8 @@ async fn respond(
 /// Sends the first half of a body, and the second as the fault says.
 async fn spoil_body(response: HttpResponse, fault: ResponseFault) -> Result<HttpResponse, HttpError> {
     let (mut head, body) = response.into_parts();
-    let mut first = http_body_util::BodyExt::collect(body).await.map_err(HttpError::new)?.to_bytes();
+    let mut first =
+        http_body_util::BodyExt::collect(body).await.map_err(HttpError::from_std_error)?.to_bytes();
     head.headers.insert(CONTENT_LENGTH, first.len().into());
     let second = first.split_off(first.len() / 2);
     let rest = stream::iter(second).then(move |byte| async move {

@@ -276,7 +276,7 @@ impl PolicyInForce {
                 names.iter().cloned().map(Grantee::Certificate).collect(),
             ),
             Credentials::Token(token) => {
-                let hash = format!("{:x}", Sha256::digest(token));
+                let hash: String = Sha256::digest(token).iter().map(|byte| format!("{byte:02x}")).collect();
                 let grantee = Grantee::TokenHash(hash.clone());
                 let Some(grants) = self.policy.grants.get(&grantee) else {
                     return jwt::verify_request(token, headers, &self.issuers).await;

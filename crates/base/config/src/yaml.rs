@@ -156,8 +156,15 @@ fn deserialize(text: &str, read: ReadDocument<'_>) -> Result<(), Error> {
         max_nodes: EVENTS_MAX,
         enforce_alias_anchor_ratio: false,
     };
-    // Comments are counted where they are read, and pages of them would be too many.
-    let options = serde_saphyr::options! { with_snippet: false, emit_comments: false, budget: limits };
+    let options = serde_saphyr::options! {
+        with_snippet: false,
+        // Comments are counted where they are read, and pages of them would be too many.
+        emit_comments: false,
+        // Templates often quote every value, also numbers and flags.
+        coerce_quoted_scalars: true,
+        reject_tagged_field_names: false,
+        budget: limits,
+    };
     serde_saphyr::with_deserializer_from_str_with_options(text, options, read)
 }
 

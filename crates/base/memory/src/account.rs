@@ -259,7 +259,7 @@ impl MemoryAccount {
     /// Reserves bytes unless the process would then use more than a ceiling; returns whether it did.
     fn reserve_below(&self, bytes: u64, ceiling_bytes: u64) -> bool {
         let room_bytes = ceiling_bytes.saturating_sub(self.other_bytes.load(Ordering::Relaxed));
-        let update = self.reserved_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |reserved| {
+        let update = self.reserved_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, |reserved| {
             reserved.checked_add(bytes).filter(|sum| *sum <= room_bytes)
         });
         update.is_ok()

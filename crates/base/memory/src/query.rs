@@ -295,7 +295,7 @@ impl QueryMemory {
 /// Adds to a counter unless that exceeds a limit; returns the sum.
 fn take(used: &AtomicU64, bytes: u64, max: u64) -> Option<u64> {
     let sum = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= max);
-    used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, sum).ok().map(|before| before + bytes)
+    used.try_update(Ordering::Relaxed, Ordering::Relaxed, sum).ok().map(|before| before + bytes)
 }
 
 /// Bytes that a query holds; released when dropped.

@@ -112,7 +112,7 @@ mod tests {
             last_membership: StoredMembership::new(Some(LogId::from_form((5, 1, 9))), membership),
         };
         let bytes = [1, 7, 2, 172, 2, 1, 5, 1, 9, 2, 2, 1, 2, 2, 2, 3, 4, 1, 2, 3, 4, 0];
-        assert_eq!(postcard::to_stdvec(&meta.to_form()).unwrap(), bytes);
+        assert_eq!(postcard::to_vec(&meta.to_form()).unwrap(), bytes);
         assert_eq!(SnapshotMeta::from_form(postcard::from_bytes(&bytes).unwrap()), meta);
     }
 }

@@ -93,7 +93,7 @@ impl VotePromises {
     /// # Errors
     /// Errors of the disk.
     pub(crate) fn write(&self, directory: &dyn Disk) -> io::Result<()> {
-        let content = postcard::to_stdvec(self).map_err(io::Error::other)?;
+        let content = postcard::to_vec(self).map_err(io::Error::other)?;
         let bytes = [&crc32c::crc32c(&content).to_le_bytes()[..], &content].concat();
         let file = directory.create(TEMPORARY, bytes.len() as u64)?;
         file.write_at(&bytes, 0)?;

@@ -235,7 +235,7 @@ impl SnapshotStore {
         let held = self.files.hold(names);
         self.files.add(shared)?;
         let description = SnapshotDescription { meta, files: held.names().to_vec() };
-        let encoded = postcard::to_stdvec(&description).map_err(io::Error::other)?;
+        let encoded = postcard::to_vec(&description).map_err(io::Error::other)?;
         let mut out = draft.out.lock();
         let stream_bytes = out.at - MAGIC_BYTES;
         out.append(&encoded)?;

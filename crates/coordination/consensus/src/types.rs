@@ -83,8 +83,10 @@ pub(crate) fn encode_payload(payload: &EntryPayload<TaggedCommand, Membership>) 
         EntryPayload::Blank => Bytes::from_static(&[TAG_BLANK]),
         EntryPayload::Normal(command) => command.0.clone(),
         EntryPayload::Membership(membership) => {
-            let bytes = postcard::to_extend(&membership.to_form(), vec![TAG_MEMBERSHIP]);
-            Bytes::from(bytes.expect("a membership always encodes into a vector"))
+            let mut bytes = vec![TAG_MEMBERSHIP];
+            postcard::to_extend(&membership.to_form(), &mut bytes)
+                .expect("a membership always encodes into a vector");
+            Bytes::from(bytes)
         }
     }
 }

@@ -142,7 +142,7 @@ pub(crate) fn encode(head: &impl Serialize) -> Bytes {
 }
 
 fn encode_with(head: &impl Serialize, rest_bytes: usize, rest: impl FnOnce(&mut BytesMut)) -> Bytes {
-    let head = postcard::to_stdvec(head).expect("our messages always encode into a vector");
+    let head = postcard::to_vec(head).expect("our messages always encode into a vector");
     let head_bytes = u32::try_from(head.len()).expect("a head is small");
     let mut out = BytesMut::with_capacity(LENGTH_BYTES + head.len() + rest_bytes);
     out.put_u32_le(head_bytes);

@@ -343,7 +343,7 @@ fn read_rows(
     mut next_time: impl FnMut() -> Result<TimestampMs, BatchError>,
 ) -> Result<Vec<BatchSample>, BatchError> {
     let mut rows = Vec::with_capacity(values.len() / VALUE_BYTES);
-    let mut values = values.chunks_exact(VALUE_BYTES);
+    let mut values = values.as_chunks::<VALUE_BYTES>().0.iter();
     let mut last_ref = 0u64;
     let mut last_declared = 0i64;
     for run in runs {
@@ -360,7 +360,7 @@ fn read_rows(
                 last_ref = last_ref.wrapping_add(delta as u64);
                 SeriesSlot::Ref(SeriesRef(last_ref))
             };
-            let value = u64::from_le_bytes(value.try_into().expect("a value has eight bytes"));
+            let value = u64::from_le_bytes(*value);
             rows.push(BatchSample { series, time_ms: next_time()?, value: f64::from_bits(value) });
         }
     }

@@ -90,10 +90,7 @@ impl BlockIndex {
         if crc32c::crc32c(body).to_be_bytes() != crc {
             return Err(index.corrupt(toc_at, "checksum mismatch in the table of contents"));
         }
-        let words: Vec<u64> = body
-            .chunks_exact(8)
-            .map(|word| u64::from_be_bytes(word.try_into().expect("chunks of eight bytes")))
-            .collect();
+        let words: Vec<u64> = body.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
         if let Some(beyond) = words.iter().find(|offset| **offset > toc_at) {
             return Err(
                 index.corrupt(toc_at, format!("the table of contents points to {beyond}, beyond the file"))

@@ -56,7 +56,7 @@ impl Default for PowerFuse {
 impl PowerFuse {
     /// Counts a change; fails if the power is off.
     fn spend(&self) -> io::Result<()> {
-        let spent = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| match left {
+        let spent = self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| match left {
             u64::MAX => Some(u64::MAX),
             left => left.checked_sub(1),
         });

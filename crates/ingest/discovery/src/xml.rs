@@ -10,7 +10,7 @@ pub(crate) fn has_root(document: &[u8], name: &str) -> bool {
     loop {
         match reader.read_event() {
             Ok(Event::Start(root) | Event::Empty(root)) => {
-                return root.local_name().into_inner() == name.as_bytes();
+                return root.local_name().into_inner() == name;
             }
             Ok(Event::Eof) | Err(_) => return false,
             Ok(_) => {}

@@ -108,7 +108,7 @@ impl<'a> TextReader<'a> {
         let mut labels = LabelSetBuilder::default();
         let Some(name) = self.name else { return labels };
         labels.set(METRIC_NAME, self.cursor.unescaped(name));
-        for pair in self.labels.chunks_exact(2) {
+        for pair in self.labels.as_chunks::<2>().0 {
             let name = self.cursor.unescaped(pair[0]);
             let value = self.cursor.unescaped(pair[1]);
             let bound = match self.metric_type {
@@ -126,7 +126,7 @@ impl<'a> TextReader<'a> {
     pub(crate) fn exemplar(&self) -> Option<SampleExemplar> {
         let (value, time_ms) = self.exemplar?;
         let mut labels = LabelSetBuilder::default();
-        for pair in self.exemplar_labels.chunks_exact(2) {
+        for pair in self.exemplar_labels.as_chunks::<2>().0 {
             labels.set(self.cursor.unescaped(pair[0]), self.cursor.unescaped(pair[1]));
         }
         Some(SampleExemplar { labels: labels.build(), value, time_ms })
@@ -134,7 +134,7 @@ impl<'a> TextReader<'a> {
 
     /// Returns a label's name that the last sample gives twice.
     pub(crate) fn repeated_label(&self) -> Option<String> {
-        first_repeated(self.labels.chunks_exact(2).map(|pair| self.cursor.unescaped(pair[0])))
+        first_repeated(self.labels.as_chunks::<2>().0.iter().map(|pair| self.cursor.unescaped(pair[0])))
     }
 
     /// Reads the next line if it is a plain sample of a series that occurred in an earlier body of this format.

@@ -115,7 +115,7 @@ pub(super) async fn tell(
     reason_code: &str,
     message: String,
 ) {
-    let now = Some(Time(Timestamp::from(model::TimestampMs::now())));
+    let now = Timestamp::from_millisecond(model::TimestampMs::now().0).ok().map(Time);
     let event = Event {
         metadata: ObjectMeta {
             generate_name: Some(format!("{}.", resource.name)),

@@ -12,7 +12,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use service::ServiceContext;
 use storage::MemoryAccount;
-use tikv_jemalloc_ctl::{Access as _, AsName as _, arenas, epoch, stats};
+use tikv_jemalloc_ctl::{Access as _, Name, arenas, epoch, stats};
 
 use crate::fatal::FatalError;
 
@@ -72,10 +72,12 @@ fn measure(bytes_max: u64) -> tikv_jemalloc_ctl::Result<u64> {
 fn purge_freed_pages() -> tikv_jemalloc_ctl::Result<()> {
     for arena in 0..arenas::narenas::read()? {
         let key = format!("arena.{arena}.dirty_decay_ms\0");
+        // SAFETY: jemalloc(3) gives this setting the type `ssize_t`, and any thread may read and write it.
+        let decay = unsafe { Name::<isize>::new(key.as_bytes()) }?;
         // An arena that no thread has used yet has no settings.
-        let Ok::<isize, _>(decay_ms) = key.name().read() else { continue };
-        key.name().write(0_isize)?;
-        key.name().write(decay_ms)?;
+        let Ok(decay_ms) = decay.read() else { continue };
+        decay.write(0)?;
+        decay.write(decay_ms)?;
     }
     Ok(())
 }

@@ -12,9 +12,11 @@ pub(crate) fn anchored_scalars(text: &str) -> HashSet<String> {
     for (event, _) in Parser::new_from_str(text).map_while(Result::ok) {
         let is_anchored = event.anchor_id().is_some() || open.last() == Some(&true);
         match event {
-            Event::SequenceStart(..) | Event::MappingStart(..) => open.push(is_anchored),
-            Event::SequenceEnd | Event::MappingEnd => open.truncate(open.len().saturating_sub(1)),
-            Event::Scalar(value, ..) => found.extend(is_anchored.then(|| value.into_owned())),
+            Event::SequenceStart { .. } | Event::MappingStart { .. } => open.push(is_anchored),
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
+                open.truncate(open.len().saturating_sub(1))
+            }
+            Event::Scalar { value, .. } => found.extend(is_anchored.then(|| value.into_owned())),
             _ => {}
         }
     }

@@ -224,10 +224,6 @@ impl<'de> Visitor<'de> for SpannedVisitor<'_> {
         f.write_str("a value")
     }
 
-    fn visit_newtype_struct<D: Deserializer<'de>>(self, deserializer: D) -> Result<Spanned<()>, D::Error> {
-        deserializer.deserialize_map(self)
-    }
-
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Spanned<()>, A::Error> {
         let mut position = Spanned::new((), Location::UNKNOWN, Location::UNKNOWN);
         while let Some(field) = fields.next_key::<String>()? {

@@ -49,7 +49,7 @@ async fn start() -> (HttpPool, HttpUrl, Arc<ServerState>) {
     let state = Arc::new(ServerState { status: 200.into(), ..ServerState::default() });
     let shared = Arc::clone(&state);
     tokio::spawn(async move {
-        for number in 0.. {
+        for number in 0..usize::MAX {
             tokio::spawn(serve(listener.accept().await.expect("a client").0, number, Arc::clone(&shared)));
         }
     });

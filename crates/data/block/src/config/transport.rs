@@ -328,7 +328,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());
         tokio::spawn(async move {
-            for number in 0.. {
+            for number in 0..usize::MAX {
                 tokio::spawn(serve(listener.accept().await.unwrap().0, number, Arc::clone(&dead_below)));
             }
         });

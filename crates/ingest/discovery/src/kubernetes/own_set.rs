@@ -8,7 +8,7 @@
 use std::net::IpAddr;
 
 use config::discovery::KubernetesServer;
-use k8s_openapi::jiff::Timestamp;
+use jiff::Timestamp;
 use kube::api::{DeleteParams, GetParams, Patch, PatchParams, Preconditions};
 use kube::core::Request;
 use kube::{Client, Error};

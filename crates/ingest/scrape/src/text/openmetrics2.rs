@@ -124,7 +124,7 @@ impl<'a> OpenMetrics2Reader<'a> {
         let mut labels = LabelSetBuilder::default();
         let Some(part) = self.parts.get(self.part) else { return labels };
         labels.set(METRIC_NAME, format!("{}{}", self.cursor.unescaped(self.name), part.name.suffix()));
-        for pair in self.labels.chunks_exact(2) {
+        for pair in self.labels.as_chunks::<2>().0 {
             labels.set(self.cursor.unescaped(pair[0]), self.cursor.unescaped(pair[1]));
         }
         if let Some(name) = part.name.bound_label() {
@@ -136,7 +136,7 @@ impl<'a> OpenMetrics2Reader<'a> {
     /// Returns a label's name that the last sample gives twice.
     pub(crate) fn repeated_label(&self) -> Option<String> {
         let bound = self.parts.get(self.part).and_then(|part| part.name.bound_label());
-        let written = self.labels.chunks_exact(2).map(|pair| self.cursor.unescaped(pair[0]));
+        let written = self.labels.as_chunks::<2>().0.iter().map(|pair| self.cursor.unescaped(pair[0]));
         first_repeated(bound.map(Cow::Borrowed).into_iter().chain(written))
     }
 
@@ -414,7 +414,8 @@ impl<'a> OpenMetrics2Reader<'a> {
     }
 
     fn has_state_label(&self) -> bool {
-        let mut names = self.labels.chunks_exact(2).map(|pair| self.cursor.slice(pair[0].start, pair[0].end));
+        let mut names =
+            self.labels.as_chunks::<2>().0.iter().map(|pair| self.cursor.slice(pair[0].start, pair[0].end));
         names.any(|name| name == self.family.name)
     }
 
@@ -456,7 +457,7 @@ impl<'a> OpenMetrics2Reader<'a> {
             }
             let time_ms = Some(self.timestamp_ms()?);
             let mut labels = LabelSetBuilder::default();
-            for pair in spans.chunks_exact(2) {
+            for pair in spans.as_chunks::<2>().0 {
                 labels.set(self.cursor.unescaped(pair[0]), self.cursor.unescaped(pair[1]));
             }
             self.exemplars.push(SampleExemplar { labels: labels.build(), value, time_ms });

@@ -108,7 +108,7 @@ impl<'a> FamilyReader<'a> {
             MetricType::Summary => b"quantile",
             _ => b"",
         };
-        let pairs = self.text.labels.chunks_exact(2);
+        let pairs = self.text.labels.as_chunks::<2>().0.iter();
         let pairs =
             pairs.map(|pair| [pair[0], pair[1]].map(|span| self.text.cursor.slice(span.start, span.end)));
         pairs.filter(move |[name, _]| *name != bound)

@@ -111,8 +111,7 @@ impl Memory {
     }
 
     fn check(&self) -> Result<(), StorageError> {
-        let took =
-            self.conflicts.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        let took = self.conflicts.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         let kind = if took.is_ok() { Some(ErrorKind::Conflict) } else { self.error };
         kind.map_or(Ok(()), |kind| Err(StorageError::new(kind, "shard 3 does not answer")))
     }

@@ -51,7 +51,7 @@ impl<T: Clone> StepValue for Option<T> {
 pub(super) struct StepValues<T> {
     first: usize,
     /// A value or a sum's state of an instant query needs no allocation.
-    values: SmallVec<[T; 2]>,
+    values: SmallVec<T, 2>,
 }
 
 impl<T> Default for StepValues<T> {
@@ -63,7 +63,7 @@ impl<T> Default for StepValues<T> {
 impl StepValues<f64> {
     /// Like [`Self::from_values`], but copies all at once.
     pub(super) fn from_slice(first: usize, values: &[f64]) -> Self {
-        let mut all = Self { first, values: SmallVec::from_slice(values) };
+        let mut all = Self { first, values: SmallVec::from(values) };
         all.trim();
         all
     }
@@ -77,7 +77,7 @@ impl<T: StepValue> StepValues<T> {
 
     /// Gives some steps the same value.
     pub(super) fn filled(steps: Range<usize>, value: T) -> Self {
-        Self { first: steps.start, values: SmallVec::from_elem(value, steps.len()) }
+        Self { first: steps.start, values: std::iter::repeat_n(value, steps.len()).collect() }
     }
 
     /// Takes the values of the steps from `first` on.
@@ -173,7 +173,7 @@ impl<T: StepValue> StepValues<T> {
             return;
         }
         if steps.start < self.first {
-            self.values.insert_many(0, std::iter::repeat_n(T::NOTHING, self.first - steps.start));
+            self.values.splice(..0, std::iter::repeat_n(T::NOTHING, self.first - steps.start));
             self.first = steps.start;
         }
         if steps.end > self.steps().end {

@@ -27,7 +27,7 @@ pub(super) use super::step_values::{ABSENT, is_absent};
 const STRETCH_STEPS: usize = 64;
 
 /// The indexes of the rows in one group. Rules make many groups of few rows, which need no allocation.
-pub(super) type RowIndexes = SmallVec<[u32; 4]>;
+pub(super) type RowIndexes = SmallVec<u32, 4>;
 
 /// The identity of a row.
 #[derive(Clone, Debug)]

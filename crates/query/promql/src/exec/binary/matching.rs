@@ -28,7 +28,7 @@ const BLOCK_GROUPS: RangeInclusive<usize> = 64..=256;
 const BLOCK_CELLS: usize = 4096;
 
 /// Something of each row of one side of a match group. Most groups have one or two rows on a side, and there are many groups.
-pub(super) type PerRow<T> = SmallVec<[T; 2]>;
+pub(super) type PerRow<T> = SmallVec<T, 2>;
 
 /// Buffers for the labels of two rows.
 type LabelScratch = [Vec<u8>; 2];
