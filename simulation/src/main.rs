@@ -38,8 +38,6 @@ mod weeks;
 
 use std::process::ExitCode;
 
-// With it, a build of this program alone reuses the dependencies that the tests have built.
-use all_dependencies as _;
 use arguments::{PrintOptions, RunMode, Scenario};
 use cluster_simulation::{ClusterSimulation, SimulationSize};
 use environment::SimulationEnvironment;

@@ -8,9 +8,6 @@ mod query;
 mod verify;
 mod workload;
 
-// With it, the tests of this program alone reuse the dependencies that all tests have built.
-#[cfg(test)]
-use all_dependencies as _;
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 

@@ -23,15 +23,16 @@ struct RawType {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RawBucketConfig<T> {
+struct RawBucketConfig<T: Default> {
     #[serde(rename = "type")]
     _kind: String,
+    #[serde(deserialize_with = "or_default", bound = "T: Deserialize<'de>")]
     config: T,
     #[serde(default, deserialize_with = "or_default")]
     prefix: String,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawFilesystem {
     directory: String,
