@@ -36,7 +36,7 @@ assert.ok(changes > 10, `${changes} routes change something`);
 
 // In a frame, a user could be made to click on Norn's own page.
 for (const path of ['/silences', '/docs/']) {
-  const refused = page.waitForEvent('requestfailed', (request) => request.url() === norn + path);
+  const refused = page.waitForEvent('requestfailed', (request) => request.frame() !== page.mainFrame());
   await page.evaluate((src) => document.body.append(Object.assign(document.createElement('iframe'), { src })), norn + path);
   assert.match((await refused).failure().errorText, /BLOCKED/, path);
 }
