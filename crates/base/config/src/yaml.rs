@@ -162,6 +162,7 @@ fn deserialize(text: &str, read: ReadDocument<'_>) -> Result<(), Error> {
         emit_comments: false,
         // Templates often quote every value, also numbers and flags.
         coerce_quoted_scalars: true,
+        // A tag before a key has no effect, so it is no reason to refuse a file.
         reject_tagged_field_names: false,
         budget: limits,
     };
