@@ -53,3 +53,25 @@ async fn monitors_and_rules_are_confined_to_their_namespace() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_tenant_of_another_label_sees_its_monitors_without_targets() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let kubernetes = KubeApi::start().await.expect("a free port");
+    for namespace in ["a", "monitoring"] {
+        kubernetes.put("namespaces", json!({"metadata": {"name": namespace}}));
+        kubernetes.put("scrapeconfigs", resource(namespace, &json!({"staticConfigs": []})));
+    }
+    let operator = json!({
+        "api_server": kubernetes.url(), "namespace": "monitoring",
+        "scrape_config_selector": {}, "scrape_config_namespace_selector": {},
+    });
+    configure(dir.path(), "", &format!("operator: {operator}"), "label: team");
+    let norn = start_standalone(dir.path()).await;
+    let [own, _, _] = TenantClient::all(&norn.address);
+    until("its own monitor alone", async || {
+        let pools = own.api.data("/api/v1/scrape_pools", &[]).await?;
+        if pools["scrapePools"] == json!(["scrapeConfig/a/x"]) { Ok(()) } else { Err(pools.to_string()) }
+    })
+    .await;
+}

@@ -9,6 +9,7 @@ use memory::TenantMemory;
 use model::TenantScope;
 
 use crate::account::TenantAccount;
+use crate::tenants::NAMESPACE_LABEL;
 use crate::{TABLE_SHARE, TenantLimit, TenantLimits, Tenants};
 
 /// The headers by which clients of Mimir and of Thanos choose tenants.
@@ -26,6 +27,8 @@ pub(crate) struct KnownCaller {
     /// Sorted; empty for a caller of all tenants.
     pub(crate) tenants: Vec<Arc<str>>,
     pub(crate) own: TenantScope,
+    /// What the access file says of all tenants; `None` for a caller of all tenants and for a rule.
+    pub(crate) file: Option<Arc<Tenants>>,
     pub(crate) readable: TenantScope,
     /// Whether one of the values in `own` is shared.
     pub(crate) shares_series: bool,
@@ -43,6 +46,7 @@ impl KnownCaller {
             name,
             tenants: Vec::new(),
             own: TenantScope::All,
+            file: None,
             readable: TenantScope::All,
             shares_series: false,
             default_value: None,
@@ -128,6 +132,16 @@ impl Caller {
     /// Returns the values that its tenants own.
     pub fn own(&self) -> &TenantScope {
         self.0.as_ref().map_or(&TenantScope::All, |known| &known.own)
+    }
+
+    /// Returns whether the monitors and rules of a namespace are its own.
+    pub fn owns_namespace(&self, namespace: &str) -> bool {
+        let file = self.0.as_ref().and_then(|known| known.file.as_ref());
+        let owner = file.and_then(|file| file.confinement(namespace));
+        self.own().contains(|label| match &owner {
+            Some(owner) => Some(owner.value.as_str()),
+            None => (label == NAMESPACE_LABEL).then_some(namespace),
+        })
     }
 
     /// Returns the series that it may read: its own, and the shared ones.

@@ -214,7 +214,7 @@ impl AccessControl {
         &self,
         name: String,
         names: &BTreeSet<&str>,
-        tenants: &Tenants,
+        tenants: &Arc<Tenants>,
     ) -> Result<Caller, AccessRefusal> {
         let mut values = Vec::new();
         for tenant in names {
@@ -246,6 +246,7 @@ impl AccessControl {
             name,
             tenants: names.iter().map(|name| Arc::from(*name)).collect(),
             own,
+            file: Some(Arc::clone(tenants)),
             readable,
             shares_series,
             default_value,

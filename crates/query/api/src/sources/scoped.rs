@@ -34,12 +34,11 @@ pub async fn own_targets(
     Ok(found)
 }
 
-/// Returns whether a job, such as `serviceMonitor/shop/web/0`, is that of a resource in a namespace that is the caller's value.
+/// Returns whether a job, such as `serviceMonitor/shop/web/0`, is that of a resource in a namespace of the caller.
 fn is_own_monitor(pool: &str, caller: &Caller) -> bool {
     let mut parts = pool.split('/');
     let is_monitor = matches!(parts.next(), Some("serviceMonitor" | "podMonitor" | "probe" | "scrapeConfig"));
-    let namespace = parts.next();
-    is_monitor && caller.own().contains(|label| namespace.filter(|_| label == "namespace"))
+    is_monitor && parts.next().is_some_and(|namespace| caller.owns_namespace(namespace))
 }
 
 /// Returns the metadata of the caller's targets, as [`TargetsSource::metadata`] does of all.
