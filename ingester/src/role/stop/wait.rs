@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::pin::pin;
 use std::time::Duration;
 
 use cluster::redundancy::list_names;
@@ -19,7 +20,7 @@ use model::NodeId;
 use proto::control::StatusResponse;
 use service::chain;
 use session::{ClusterSession, ReplicaSurvey, SessionError};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{info, warn};
 
 use crate::membership::peer_status::survey_replicas;
@@ -67,17 +68,20 @@ impl IngesterRole {
             return self.drain(sleep_until(deadline)).await;
         }
         let Some(set) = &self.config.own_set else { return };
-        let (grace_period, after_stop) = tokio::join!(set.grace_period(), set.after_stop());
-        let grace_period = grace_period.ok().flatten().unwrap_or(UNKNOWN_GRACE_PERIOD);
-        let deadline = began + grace_period - STOP_TIME.min(grace_period / 2);
-        let mut after_stop = after_stop.unwrap_or_else(|error| {
+        let mut time_is_up = pin!(wait_out_grace_period(set, began));
+        let mut after_stop = set.after_stop().await.unwrap_or_else(|error| {
             warn!(%error, "cannot tell whether this pod is restarted or removed; assuming a restart");
             AfterStop::Returns
         });
         while after_stop != AfterStop::AllStop {
             let mut changed = None;
             let give_up = async {
-                changed = tokio::time::timeout_at(deadline, wait_for_change(set, after_stop)).await.ok();
+                tokio::select! {
+                    after_stop = wait_for_change(set, after_stop) => changed = Some(after_stop),
+                    () = &mut time_is_up => {
+                        warn!("stopping at the end of the grace period: writes may wait until this node is back");
+                    }
+                }
             };
             if after_stop == AfterStop::Removed {
                 let reason = "waits to stop until other ingesters have taken over its replicas";
@@ -91,12 +95,7 @@ impl IngesterRole {
                     () = give_up => {}
                 }
             }
-            let Some(changed) = changed else {
-                if Instant::now() >= deadline {
-                    warn!("stopping at the end of the grace period: writes may wait until this node is back");
-                }
-                return;
-            };
+            let Some(changed) = changed else { return };
             after_stop = changed;
         }
         info!("all ingesters are stopping, so this one waits for none");
@@ -240,6 +239,22 @@ impl MissingPeers {
         self.silent.extend(voters.iter().copied().filter(is_silent));
         self.has_majority |= voters.iter().filter(|voter| !is_silent(voter)).count() > voters.len() / 2;
     }
+}
+
+/// Ends when only the time for the rest of the stop is left of the pod's grace period. Asks for that period until it is known.
+async fn wait_out_grace_period(set: &OwnSet, began: Instant) {
+    let end_of = |period: Duration| began + period - STOP_TIME.min(period / 2);
+    let ask = async {
+        loop {
+            match set.grace_period().await {
+                Ok(period) => return period,
+                Err(error) => warn!(error = chain(&error), "cannot read the grace period of this pod"),
+            }
+            sleep(PLAN_INTERVAL).await;
+        }
+    };
+    let period = timeout_at(end_of(UNKNOWN_GRACE_PERIOD), ask).await.ok().flatten();
+    sleep_until(end_of(period.unwrap_or(UNKNOWN_GRACE_PERIOD))).await;
 }
 
 /// Returns what becomes of the pod once that is no longer `known`. While the API server does not answer, nothing changes.
