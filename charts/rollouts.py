@@ -175,6 +175,24 @@ def wrong_image(trial: Trial) -> str:
     return break_and_revert(trial, {"image.tag": "does-not-exist"}, lacks_image)
 
 
+def wrong_placement(trial: Trial) -> str:
+    """A change that two pods take well leaves pod 0 without a node, as a grown request can. Its revert must heal that pod first."""
+    release = trial.release
+    node = release.pods()[0]["spec"]["nodeName"]
+    term = "ingester.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms[0].matchFields[0]"
+
+    def is_unplaced() -> bool:
+        return "Unschedulable" in str(release.pods().get(0, {}).get("status"))
+
+    try:
+        release.apply_mistake({f"{term}.key": "metadata.name", f"{term}.operator": "NotIn", f"{term}.values[0]": node})
+        wait_until("pod 0 finds no node", is_unplaced, 400)
+    finally:
+        began = time.monotonic()
+        change(trial, {})
+    return f"the revert healed in {time.monotonic() - began:.0f} s"
+
+
 @contextmanager
 def drained(node: str) -> Iterator[None]:
     try:
@@ -257,6 +275,7 @@ STEPS: dict[str, Step] = {
     "flag": each(wrong_flag),
     "bucket": each(wrong_bucket),
     "image": each(wrong_image),
+    "placement": each(wrong_placement),
     "drain": restart_beside_drain,
     "grow": each(grow),
     "shrink": each(shrink),

@@ -50,7 +50,9 @@ class Hooks(unittest.TestCase):
         self.assertEqual(
             release.planned()["INGESTERS"], expected | {"templateHash": metadata["annotations"]["norn/pod-template"]}
         )
-        self.assertEqual(release.named("Role")["norn-preflight"]["rules"], release.named("Role")["norn-ingester"]["rules"][:1])
+        own_set, revisions = release.named("Role")["norn-preflight"]["rules"]
+        self.assertEqual(own_set, release.named("Role")["norn-ingester"]["rules"][0])
+        self.assertEqual((revisions["resources"], revisions["verbs"]), (["controllerrevisions"], ["get"]))
         self.assertIn("--warn-only=zones,clusters", release.args("norn-test-doctor"))
         self.assertIn("--warn-only=zones,clusters,replicas", release.args("norn-doctor"))
         allowed = Release(BUCKET, {"doctor": {"allowDegraded": True}})

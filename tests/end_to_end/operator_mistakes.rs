@@ -228,7 +228,7 @@ fn run_preflight(dir: &Path, api: &KubeApi, file: &str, ready: &[&str]) -> (bool
     for name in INGESTERS {
         let condition =
             json!({"type": "Ready", "status": if ready.contains(&name) { "True" } else { "False" }});
-        let metadata = json!({"namespace": "n", "name": name});
+        let metadata = json!({"namespace": "n", "name": name, "labels": {"controller-revision-hash": "bad"}});
         api.put("pods", json!({"metadata": metadata, "status": {"conditions": [condition]}}));
     }
     let planned = json!({"namespace": "n", "name": "ingester", "templateHash": "new", "replicas": 3});
@@ -259,8 +259,40 @@ async fn the_preflight_admits_a_revert_and_the_cure_of_an_outage() {
     cluster.start_again("ingester-2").await;
     cluster.kill("ingester-1").await;
     until_preflight(false, "replicas on ingester-1 are down").await;
+    let revisions = json!({"currentRevision": "good", "updateRevision": "bad"});
+    let set = json!({"namespace": "n", "name": "ingester"});
+    api.put("statefulsets", json!({"metadata": set, "spec": {"replicas": 3}, "status": revisions}));
+    for (template, is_admitted, words) in
+        [("new", true, "not all replicas"), ("other", false, "ingester-1 are down")]
+    {
+        let metadata =
+            json!({"namespace": "n", "name": "good", "annotations": {"norn/pod-template": template}});
+        api.put("controllerrevisions", json!({"metadata": metadata}));
+        until_preflight(is_admitted, words).await;
+    }
     cluster.kill("ingester-2").await;
     until_preflight(true, "there is no leader").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_preflight_refuses_an_empty_set_beside_the_ingesters() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let api = KubeApi::start().await.expect("a port");
+    write_kubeconfig(dir.path(), &api);
+    fs::write(dir.path().join("norn.yml"), "{}").expect("a file");
+    let labels =
+        json!({"release": "a", "app.kubernetes.io/component": "ingester", "controller-revision-hash": "1"});
+    api.put("pods", json!({"metadata": {"namespace": "n", "name": "long-0", "labels": labels}}));
+    for (release, set, is_admitted) in [("a", "short", false), ("a", "long", true), ("b", "short", true)] {
+        let planned = json!({"namespace": "n", "name": set, "templateHash": "new", "replicas": 3});
+        let mut command = norn_command();
+        command.args(["doctor", "--config.file=norn.yml", "--kubernetes.kubeconfig=kube"]).current_dir(&dir);
+        command
+            .env("NORN_POD_SELECTOR", json!({"namespace": "n", "labels": {"release": release}}).to_string());
+        let output = command.env("NORN_PLANNED_INGESTERS", planned.to_string()).output().expect("it runs");
+        assert_eq!(output.status.success(), is_admitted, "{output:?}");
+        assert_eq!(String::from_utf8_lossy(&output.stdout).contains("the empty set short"), !is_admitted);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -40,6 +40,7 @@ metadata:
   {{- include "norn.metadata" (dict "root" . "name" $name "component" "preflight" "isHook" true) | nindent 2 }}
 rules:
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "norn.setName" (dict "root" . "component" "ingester") }}], verbs: [get]}
+  - {apiGroups: [apps], resources: [controllerrevisions], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

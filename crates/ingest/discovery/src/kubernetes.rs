@@ -33,7 +33,7 @@ pub(crate) use keys::KubernetesKeys;
 pub use keys::{AttachMetadata, KubernetesDiscovery, NamespaceSelection, ResourceSelector};
 pub use new_secret::make_secret;
 pub use objects::{Metadata, ObjectKind};
-pub use own_set::{AfterStop, OwnSet};
+pub use own_set::{AfterStop, OwnSet, REVISION_LABEL};
 pub use watch::{ObjectWatch, WatchScope, WatchState, state_of};
 pub use zones::ZoneLookup;
 

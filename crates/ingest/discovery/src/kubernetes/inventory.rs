@@ -42,6 +42,10 @@ pub struct InstalledSet {
     pub annotations: BTreeMap<String, String>,
     /// How many pods it should have.
     pub replicas: u32,
+    /// The revision of the last rollout that has ended.
+    pub current_revision: String,
+    /// The revision that new pods get.
+    pub update_revision: String,
 }
 
 /// What a node offers to pods.
@@ -117,7 +121,13 @@ lenient! {
     InventoryRequests { requests: InventoryResources, }
     InventoryVolume { persistent_volume_claim: InventoryClaim, }
     InventoryClaim { claim_name: String, }
-    InventoryStatus { allocatable: InventoryResources, phase: String, conditions: Vec<InventoryCondition>, }
+    InventoryStatus {
+        allocatable: InventoryResources,
+        phase: String,
+        conditions: Vec<InventoryCondition>,
+        current_revision: String,
+        update_revision: String,
+    }
     InventoryCondition { r#type: String, status: String, }
     InventoryResources { memory: String, }
 }
@@ -197,13 +207,34 @@ impl ClusterInventory {
         namespace: &str,
         name: &str,
     ) -> Result<Option<InstalledSet>, InventoryError> {
-        let request = Request::new(format!("/apis/apps/v1/namespaces/{namespace}/statefulsets"))
+        let set = self.get(&format!("/apis/apps/v1/namespaces/{namespace}/statefulsets"), name).await?;
+        Ok(set.map(|set| InstalledSet {
+            annotations: set.metadata.annotations,
+            replicas: set.spec.replicas,
+            current_revision: set.status.current_revision,
+            update_revision: set.status.update_revision,
+        }))
+    }
+
+    /// Returns the annotations that a StatefulSet had at one of its revisions; `None` if that revision is gone.
+    ///
+    /// # Errors
+    /// When the API server refuses, or does not answer.
+    pub async fn revision_annotations(
+        &self,
+        namespace: &str,
+        revision: &str,
+    ) -> Result<Option<BTreeMap<String, String>>, InventoryError> {
+        let path = format!("/apis/apps/v1/namespaces/{namespace}/controllerrevisions");
+        Ok(self.get(&path, revision).await?.map(|revision| revision.metadata.annotations))
+    }
+
+    async fn get(&self, path: &str, name: &str) -> Result<Option<InventoryObject>, InventoryError> {
+        let request = Request::new(path)
             .get(name, &GetParams::default())
             .map_err(|error| InventoryError::Unavailable(error.to_string()))?;
-        match in_time(self.0.request::<InventoryObject>(request)).await {
-            Ok(set) => {
-                Ok(Some(InstalledSet { annotations: set.metadata.annotations, replicas: set.spec.replicas }))
-            }
+        match in_time(self.0.request(request)).await {
+            Ok(object) => Ok(Some(object)),
             Err(Error::Api(status)) if status.code == NOT_FOUND => Ok(None),
             Err(error) => Err(classify(&error)),
         }

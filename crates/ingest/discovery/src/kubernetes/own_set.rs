@@ -27,7 +27,7 @@ use crate::lenient::lenient;
 /// What `kubectl describe pod` shows beside the condition that is not met.
 const REASON: &str = "NornCannotReachPod";
 /// The label by which a pod names the version of the template that it was made from.
-const REVISION_LABEL: &str = "controller-revision-hash";
+pub const REVISION_LABEL: &str = "controller-revision-hash";
 
 /// The set of this process's pod.
 pub struct OwnSet {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use discovery::kubernetes::InventoryError;
+use discovery::kubernetes::{InstalledPod, InventoryError, REVISION_LABEL};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use server::fatal::FatalError;
@@ -18,6 +18,7 @@ use crate::cli::DoctorFlags;
 
 /// The annotation in which the chart notes [`PlannedIngesters::template_hash`].
 const TEMPLATE_ANNOTATION: &str = "norn/pod-template";
+const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
 
 /// What the environment says about the coming release. Outside the chart it says nothing.
 pub(super) struct PlannedRelease {
@@ -68,11 +69,13 @@ impl PlannedRelease {
         };
         let mut findings = Vec::new();
         let mut rollout = Rollout::new(PlannedSet { name: &planned.name, replicas: planned.replicas });
-        if let Err(error) = read_in_time(flags, Box::pin(planned.compare(flags, &mut rollout))).await {
-            findings.push(Finding::warning(
+        match read_in_time(flags, Box::pin(planned.compare(flags, &mut rollout))).await {
+            Ok(others) => findings
+                .extend(self.selector.as_ref().and_then(|own| own.check_renaming(&others, &planned.name))),
+            Err(error) => findings.push(Finding::warning(
                 format!("cannot read the StatefulSet {} or its pods: {error}", planned.name),
                 "assuming that this upgrade restarts ingesters",
-            ));
+            )),
         }
         if !rollout.stops_pods() {
             findings.push(Finding::Passed("this upgrade restarts no ingester".to_owned()));
@@ -107,21 +110,57 @@ impl PlannedRelease {
 }
 
 impl PlannedIngesters {
-    /// Fills in what Kubernetes knows of the installed set.
-    async fn compare(&self, flags: &DoctorFlags, rollout: &mut Rollout<'_>) -> Result<(), InventoryError> {
+    /// Fills in what Kubernetes knows of the installed set. Returns the namespace's other pods, if the upgrade stops any of the set.
+    async fn compare(
+        &self,
+        flags: &DoctorFlags,
+        rollout: &mut Rollout<'_>,
+    ) -> Result<Vec<InstalledPod>, InventoryError> {
         let inventory = kubernetes::connect(flags).await?;
         // Pods outlive a set that was deleted to change its volumes, so they are read without one too.
-        if let Some(installed) = inventory.stateful_set(&self.namespace, &self.name).await? {
-            rollout.replaces_pods =
-                installed.annotations.get(TEMPLATE_ANNOTATION) != Some(&self.template_hash);
+        let installed = inventory.stateful_set(&self.namespace, &self.name).await?;
+        if let Some(installed) = &installed {
+            rollout.replaces_pods = !self.is_template_of(&installed.annotations);
             rollout.removes_pods = self.replicas < installed.replicas;
         }
-        if rollout.stops_pods() {
-            let pods = inventory.pods(Some(&self.namespace)).await?;
-            let ready = pods.iter().filter(|pod| pod.is_ready);
-            rollout.ready = ready.filter_map(|pod| rollout.set.find_ordinal(&pod.name)).collect();
+        if !rollout.stops_pods() {
+            return Ok(Vec::new());
         }
-        Ok(())
+        let mut pods = inventory.pods(Some(&self.namespace)).await?;
+        let ready = pods.iter().filter(|pod| pod.is_ready);
+        rollout.ready = ready.filter_map(|pod| rollout.set.find_ordinal(&pod.name)).collect();
+        if let Some(set) = installed.filter(|set| set.current_revision != set.update_revision)
+            && let Some(before) =
+                inventory.revision_annotations(&self.namespace, &set.current_revision).await?
+            && self.is_template_of(&before)
+        {
+            let changed =
+                pods.iter().filter(|pod| pod.labels.get(REVISION_LABEL) == Some(&set.update_revision));
+            rollout.reverted = changed.filter_map(|pod| rollout.set.find_ordinal(&pod.name)).collect();
+        }
+        pods.retain(|pod| rollout.set.find_ordinal(&pod.name).is_none());
+        Ok(pods)
+    }
+
+    fn is_template_of(&self, annotations: &BTreeMap<String, String>) -> bool {
+        annotations.get(TEMPLATE_ANNOTATION) == Some(&self.template_hash)
+    }
+}
+
+impl PodSelector {
+    /// Refuses a set under a new name beside the release's ingesters. Only Helm sees that a very long name is in use, and keeps it.
+    fn check_renaming(&self, others: &[InstalledPod], set: &str) -> Option<Finding> {
+        let is_ingester = |pod: &&InstalledPod| {
+            room::has_labels(&pod.labels, &self.labels)
+                && pod.labels.contains_key(REVISION_LABEL)
+                && pod.labels.get(COMPONENT_LABEL).is_some_and(|component| component == "ingester")
+        };
+        let pod = others.iter().find(is_ingester)?;
+        let cause = format!("this upgrade would create the empty set {set} beside the ingester {}", pod.name);
+        Some(Finding::refusal(
+            cause,
+            "keep the release's names, and upgrade it with Helm, which keeps a long name",
+        ))
     }
 }
 

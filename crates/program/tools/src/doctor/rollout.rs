@@ -3,6 +3,9 @@
 //! Kubernetes replaces the pods from the highest number down. It waits until each is ready, and never looks at the lower ones.
 //! So an ingester that is down is back before any with a lower number stops, or else the rollout stays at it. That admits the
 //! revert of a change that broke the first replaced pod, whether that pod crashes, is Pending or lacks its image.
+//!
+//! A change can also break only a later pod, such as one whose node lacks the room. Its revert is admitted too, since a pod that waits to stop
+//! has an outdated peer replaced first.
 
 use std::collections::BTreeSet;
 
@@ -24,12 +27,20 @@ pub(super) struct Rollout<'a> {
     pub(super) removes_pods: bool,
     /// The numbers of the pods that Kubernetes is known to call ready.
     pub(super) ready: BTreeSet<u32>,
+    /// The numbers of the pods that have an unfinished change which this upgrade reverts.
+    pub(super) reverted: BTreeSet<u32>,
 }
 
 impl<'a> Rollout<'a> {
     /// Returns what must be assumed while the installed set is unknown.
     pub(super) fn new(set: PlannedSet<'a>) -> Self {
-        Self { set, replaces_pods: true, removes_pods: true, ready: BTreeSet::new() }
+        Self {
+            set,
+            replaces_pods: true,
+            removes_pods: true,
+            ready: BTreeSet::new(),
+            reverted: BTreeSet::new(),
+        }
     }
 
     pub(super) fn stops_pods(&self) -> bool {
@@ -40,7 +51,9 @@ impl<'a> Rollout<'a> {
     /// group that has none to spare.
     pub(super) fn takes_majority(&self, up: &[&str], down: &[&str]) -> bool {
         let down = down.iter().filter_map(|name| self.set.find_ordinal(name));
-        let first_back = down.filter(|ordinal| *ordinal < self.set.replicas).max();
+        let staying = down.filter(|ordinal| *ordinal < self.set.replicas);
+        let first_back =
+            staying.map(|ordinal| if self.reverted.contains(&ordinal) { u32::MAX } else { ordinal }).max();
         up.iter().any(|name| match self.set.find_ordinal(name) {
             Some(ordinal) if ordinal >= self.set.replicas => true,
             Some(ordinal) => self.replaces_pods && first_back.is_none_or(|back| back < ordinal),
@@ -63,7 +76,8 @@ impl<'a> Rollout<'a> {
                 "a removal of ingesters cannot be checked, so make it an upgrade of its own".to_owned(),
             );
         }
-        let unready = (0..highest_ready).filter(|ordinal| !self.ready.contains(ordinal));
+        let unready = (0..highest_ready)
+            .filter(|ordinal| !self.ready.contains(ordinal) && !self.reverted.contains(ordinal));
         let unready: Vec<String> = unready.map(|ordinal| format!("{}-{ordinal}", self.set.name)).collect();
         (!unready.is_empty())
             .then(|| format!("Kubernetes finds {} not ready, so {REPAIR_FIRST}", list_names(unready.iter())))
@@ -93,6 +107,8 @@ mod tests {
             (replace(5), "db-0 db-1", "db-5", true),
             (shrink(5), "db-0 db-1", "db-5", false),
             (shrink(5), "db-1 db-5", "db-0", true),
+            (Rollout { reverted: [0, 1, 2].into(), ..replace(3) }, "db-1 db-2", "db-0", false),
+            (Rollout { reverted: [2].into(), ..replace(3) }, "db-1 db-2", "db-0", true),
             (keep, "db-1 db-2", "db-0", false),
         ] {
             let names = |text: &'static str| text.split(' ').collect::<Vec<_>>();
