@@ -140,9 +140,7 @@ class Upgrade(unittest.TestCase):
         self.assertIn("--set ingester.resources.requests.memory=4Gi", release.notes)
 
     def test_helm_and_other_tools_render_the_same_pods_and_files(self) -> None:
-        # Only Helm knows whether the store is new, and so whether a size limit is safe by default.
-        minio = [preset("minio"), {"retention": {"size": "10Gi"}}]
-        for layers in ([BUCKET, preset("eks"), preset("large")], minio, [preset("single")], [SPOKE]):
+        for layers in ([BUCKET, preset("eks"), preset("large")], [preset("minio")], [preset("single")], [SPOKE]):
             rendered = Release(*layers)
             installed = [known_object("Namespace"), *rendered.named("StatefulSet", "Deployment").values()]
             for release in (self.install(["Namespace"], *layers), self.render_beside(installed, *layers)):
@@ -199,14 +197,6 @@ class Upgrade(unittest.TestCase):
         for values in (BUCKET, preset("hub"), preset("single"), SPOKE):
             self.upgrade(self.install(["Namespace"], values), values)
 
-    def test_the_size_limit_of_the_store_follows_its_volume(self) -> None:
-        before = self.install(["Namespace"], preset("minio"), {"minio": {"size": "200Gi"}})
-        forgetful = self.upgrade(before, preset("minio"))
-        claim = known_object("PersistentVolumeClaim") | {"status": {"capacity": {"storage": "400Gi"}}}
-        enlarged = self.render_beside([*orphan_pods(before), claim], preset("minio"))
-        for release, gib in ((forgetful, 100), (enlarged, 200)):
-            self.assertEqual(release.file("norn.yml")["norn"]["storage"]["retention_size"], f"{gib << 30}B")
-
     def test_the_own_keys_of_a_role_win(self) -> None:
         own = {"gateway": {"extraEnv": [{"name": "AWS_ACCESS_KEY_ID", "value": "reader"}]}}
         containers = Release(BUCKET, own, {"objectStore": {"existingSecret": "keys"}}).pod("norn-ingester")["containers"]
@@ -257,30 +247,17 @@ class Upgrade(unittest.TestCase):
         self.assertRegex(reused.notes, "withdrawn quay.io/minio/minio.*Set minio.image")
 
     def test_blocks_get_half_of_a_new_store(self) -> None:
-        cases: list[tuple[Tree, str | None]] = [
-            ({}, f"{10 << 30}B"),
-            ({"minio": {"size": "1.5T"}}, "750000000000B"),
-            ({"minio": {"size": 8_000_000_000}}, "4000000000B"),
-            ({"retention": {"size": "15GB"}}, "15GB"),
-            ({"retention": {"size": "10Gi"}}, "10GiB"),
-            ({"prometheusConfig": {"storage": {"tsdb": {"retention": {"size": "15GB"}}}}}, None),
-            ({"minio": {"enabled": False}}, None),
+        cases: list[tuple[Tree, list[str], str | None]] = [
+            ({}, [f"{10 << 30}B"], None),
+            ({"mode": "standalone"}, [f"{10 << 30}B"], None),
+            ({"minio": {"size": "1.5T"}}, ["750000000000B"], None),
+            ({"minio": {"size": 8_000_000_000}}, ["4000000000B"], None),
+            ({"retention": {"size": "10Gi"}}, [f"{10 << 30}B"], "10GiB"),
+            ({"minio": {"enabled": False}}, [], None),
         ]
-        for values, expected in cases:
-            storage = self.install(["Namespace"], preset("minio"), values).file("norn.yml")["norn"]["storage"]
-            self.assertEqual(storage.get("retention_size"), expected)
-
-    def test_the_size_limit_of_the_store_goes_with_it(self) -> None:
-        moved = self.upgrade(self.install(["ServiceAccount"], preset("minio")), BUCKET)
-        self.assertEqual(moved.file("norn.yml"), Release(BUCKET).file("norn.yml"))
-        self.assertNotIn("retention_size", moved.file("norn.yml")["norn"]["storage"])
-
-    def test_a_store_without_a_size_limit_gets_only_a_warning(self) -> None:
-        earlier = self.upgrade(Release(preset("minio", self.old), chart=self.old), preset("minio"))
-        without_lookup = Release(preset("minio"))
-        on_kept_volume = self.install(["ServiceAccount", "PersistentVolumeClaim"], preset("minio"))
-        for release in (earlier, self.upgrade(earlier, preset("minio")), without_lookup, on_kept_volume):
-            self.assertNotIn("retention_size", release.file("norn.yml")["norn"]["storage"])
-            self.assertIn("Set retention.size", release.notes)
-        limited = self.upgrade(self.install(["ServiceAccount"], preset("minio")), preset("minio"))
-        self.assertIn("retention_size", limited.file("norn.yml")["norn"]["storage"])
+        for values, initial, own in cases:
+            release = Release(preset("minio"), values)
+            containers = [one for name in release.named("StatefulSet", "Deployment") for one in release.pod(name)["containers"]]
+            variables = [variable for one in containers for variable in one.get("env", [])]
+            self.assertEqual([one["value"] for one in variables if one["name"] == "NORN_INITIAL_RETENTION_SIZE"], initial)
+            self.assertEqual(release.file("norn.yml")["norn"]["storage"].get("retention_size"), own)

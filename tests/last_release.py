@@ -79,6 +79,43 @@ CORRECTIONS = [
         '.get("retention_size"), None)',
         "a size limit outlasted its setting",
     ),
+    *(
+        Correction("charts/test_upgrade.py", f"def test_{name}", f"def skip_{name}", "the size limit of MinIO depended on the tool")
+        for name in ("the_size_limit_of_the_store_follows", "blocks_get_half", "a_store_without_a_size_limit")
+    ),
+    Correction(
+        "charts/test_upgrade.py",
+        "def test_a_pinned_image_gets_no_command",
+        "def skip_a_pinned_image_gets_no_command",
+        "an image before 0.9.0 cannot run beside this release",
+    ),
+    Correction(
+        "charts/test_modes.py",
+        '"https://a/ui/"}}, "ingress": {"enabled": True}}',
+        '"https://a/ui/"}}, "ingress": {"enabled": True, "proxyAuthenticates": True}}',
+        "an ingress published a Norn without credentials",
+    ),
+    Correction(
+        "charts/test_hooks.py", '["norn-preflight"]["rules"], ', '["norn-preflight"]["rules"][:1], ', "the preflight refused a revert"
+    ),
+    Correction(
+        "charts/test_readiness.py",
+        '6}}).named("Role")["norn-ingester"]',
+        '6}}).named("Role")["norn-pods"]',
+        "scrapers sent a token that could delete pods",
+    ),
+    Correction(
+        "charts/test_modes.py",
+        'assertIn("emptyDir", release.mounts("norn-standalone")["/data"])',
+        'assertIn("persistentVolumeClaim", release.mounts("norn-standalone")["/data"])',
+        "a spoke lost its backlog with its pod",
+    ),
+    Correction(
+        "charts/test.py",
+        '!= ["/etc/norn/secrets/stored"]',
+        '!= ["/etc/norn/secrets/stored", "/etc/norn/secrets/queued"]',
+        "a queue in memory lost samples",
+    ),
     Correction(
         "charts/test_platform.py",
         '"terminationGracePeriodSeconds"], 420',

@@ -29,7 +29,7 @@ retention:
   raw: ""
   5m: ""
   1h: ""
-  # -- How much room all blocks may take, as 500GB or 10Gi; 0B for no limit [default: no limit; half of minio.size for a store that helm install creates]
+  # -- How much room all blocks may take, as 500GB or 10Gi; 0B for no limit [default: no limit; half of minio.size for a new cluster on the chart's own store]
   size: ""
   # -- How long what retention or a delete removed can be brought back; at least 1d [default: 2d]
   undoWindow: ""

@@ -17,7 +17,7 @@ use tracing::{debug, info, warn};
 
 use crate::metrics::CompactorMetrics;
 use crate::plan::{COMMAND_BLOCKS_MAX, ConfiguredRetention};
-use crate::settings::{find_selector_rules, is_shorter, list_unapplied, may_shorten};
+use crate::settings::{can_fill_store, find_selector_rules, is_shorter, list_unapplied, may_shorten};
 use crate::{CompactorConfig, CompactorError, plan};
 
 /// Lease for tombstoning and purging blocks.
@@ -132,8 +132,17 @@ impl RetentionWorker {
         let settings = self.session.shared_settings();
         let mut states = self.session.watch();
         let mut reported = Vec::new();
+        let mut has_warned = false;
         loop {
-            let unapplied = list_unapplied(&self.config, &states.borrow_and_update());
+            let state = states.borrow_and_update().clone();
+            if !has_warned && can_fill_store(&self.config.retention, &state) {
+                warn!(
+                    "blocks can fill the store, since this cluster has no size limit: set retention.size to half of its volume"
+                );
+                has_warned = true;
+            }
+            let unapplied = list_unapplied(&self.config, &state);
+            drop(state);
             if unapplied != reported {
                 self.metrics.settings_waiting.set(unapplied.len() as i64);
                 settings.note_unapplied(unapplied.clone());

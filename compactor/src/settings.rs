@@ -48,6 +48,13 @@ pub(crate) fn list_unapplied(config: &CompactorConfig, state: &ControlState) -> 
     differences.into_iter().filter_map(|(key, differs)| differs.then_some(key)).collect()
 }
 
+/// Returns whether the store has a known size, but the cluster is older than that knowledge and has no size limit.
+pub(crate) fn can_fill_store(configured: &ConfiguredRetention, state: &ControlState) -> bool {
+    configured.initial_size_bytes.is_some()
+        && configured.size_bytes.is_none()
+        && state.retention.is_some_and(|in_force| in_force.rules.size_bytes.is_none())
+}
+
 /// Reports the settings that all compactors should share.
 pub(crate) fn report(config: &CompactorConfig, settings: &SharedSettings) {
     settings.report(SharedSettings::RETENTION, &format_retention(config.retention));
@@ -64,7 +71,7 @@ pub(crate) fn report(config: &CompactorConfig, settings: &SharedSettings) {
 
 /// Writes the text that 0.7.0 takes the digest of.
 fn format_retention(retention: ConfiguredRetention) -> String {
-    let ConfiguredRetention { raw_ms, five_minutes_ms, hour_ms, size_bytes, undo_ms } = retention;
+    let ConfiguredRetention { raw_ms, five_minutes_ms, hour_ms, size_bytes, undo_ms, .. } = retention;
     let [raw, five_minutes, hour, size, undo] =
         [raw_ms, five_minutes_ms, hour_ms, size_bytes, undo_ms].map(format_option);
     format!(
@@ -104,6 +111,7 @@ mod tests {
             five_minutes_ms: Some(2),
             hour_ms: Some(3),
             size_bytes: Some(4),
+            initial_size_bytes: None,
             undo_ms: Some(5),
         };
         let matchers = [("job", "=", "node"), ("path", "=~", "a\\.b")].map(|(name, op, value)| MatcherText {

@@ -51,8 +51,8 @@ norn:
     {{- with index .Values.retention "1h" }}
     retention_1h: {{ . }}
     {{- end }}
-    {{- with include "norn.retentionSize" . }}
-    retention_size: {{ . }}
+    {{- with .Values.retention.size }}
+    retention_size: {{ regexReplaceAll "i$" . "iB" }}
     {{- end }}
     {{- with .Values.retention.rules }}
     retention_rules: {{ toJson . }}
@@ -92,52 +92,9 @@ norn:
 {{- if and $seconds (lt $seconds (mul 15 $units.d)) }}15d{{ end -}}
 {{- end }}
 
-{{/* The size limit of blocks. It ends with its setting, so that of the chart's own store goes with the store. */}}
-{{- define "norn.retentionSize" -}}
-{{ with .Values.retention.size }}{{ regexReplaceAll "i$" . "iB" }}{{ else }}{{ include "norn.minioLimit" . }}{{ end }}
-{{- end }}
-
-{{/* Not empty if the chart's own store runs, and the values set no size limit. */}}
-{{- define "norn.needsMinioLimit" -}}
-{{ if and .Values.minio.enabled (not (or .Values.retention.size (((.Values.prometheusConfig.storage).tsdb).retention).size)) }}true{{ end }}
-{{- end }}
-
-{{/*
-Half of minio.size, since merges and shipped logs need the rest. Empty if no such limit applies.
-An installed store may have no limit or a larger volume, and a lower limit would delete its blocks.
-*/}}
-{{- define "norn.minioLimit" -}}
-{{- if and (include "norn.needsMinioLimit" .) (not (include "norn.isMinioUnlimited" .)) -}}
-{{ divf (include "norn.quantity" (include "norn.largerMinioVolume" . | default .Values.minio.size)) 2 | int64 }}B
-{{- end -}}
-{{- end }}
-
-{{/* The installed claim of the store as JSON, or {}. */}}
-{{- define "norn.minioClaim" -}}
-{{ lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" (include "norn.minio" .)) | toJson }}
-{{- end }}
-
 {{/* Not empty if Helm can ask the cluster. Argo CD and `helm template` cannot. */}}
 {{- define "norn.canLookUp" -}}
 {{ if or (lookup "v1" "ServiceAccount" .Release.Namespace "default") (lookup "v1" "Namespace" "" "kube-system") }}true{{ end }}
-{{- end }}
-
-{{/* Not empty for a store that may have been installed without a size limit. Giving it one now could delete samples. */}}
-{{- define "norn.isMinioUnlimited" -}}
-{{- $name := include "norn.minio" . -}}
-{{- /* The Service has the mark too, since the set is deleted when its volume grows. */ -}}
-{{- with (or (include "norn.lookupSet" (dict "root" . "name" $name) | fromJson) (lookup "v1" "Service" .Release.Namespace $name)).metadata -}}
-{{ if not (hasKey (default dict .annotations) "norn/size-limit") }}true{{ end }}
-{{- else -}}
-{{ if or (not (include "norn.canLookUp" .)) (include "norn.minioClaim" . | fromJson) }}true{{ end }}
-{{- end -}}
-{{- end }}
-
-{{/* The size of the store's installed volume, if that is above minio.size. */}}
-{{- define "norn.largerMinioVolume" -}}
-{{- $claim := include "norn.minioClaim" . | fromJson -}}
-{{- $size := or (($claim.status).capacity).storage ((($claim.spec).resources).requests).storage (include "norn.claim" (dict "root" . "component" "minio") | fromJson).size -}}
-{{- if gt (include "norn.quantity" $size | float64) (include "norn.quantity" .Values.minio.size | float64) }}{{ $size }}{{ end -}}
 {{- end }}
 
 {{/* norn.global: which other clusters are read, and whether they may ask this one; nothing where there are none. */}}

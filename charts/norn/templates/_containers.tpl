@@ -147,6 +147,10 @@ env:
   {{- if and (eq .role "ingester") (not $values.separateRoles) }}
   - {name: NORN_PODS_TOKEN_FILE, value: /etc/norn/pods-token/token}
   {{- end }}
+  {{- if and $values.minio.enabled (has .role (list "compactor" "standalone")) }}
+  # Merges and shipped logs need the other half. Only Norn knows whether a limit would delete the blocks of an older store.
+  - {name: NORN_INITIAL_RETENTION_SIZE, value: {{ divf (include "norn.quantity" $values.minio.size) 2 | int64 }}B}
+  {{- end }}
   {{- if include "norn.hasKey" .root }}
   # Commands that run in the pod find the cluster and its key by it.
   - {name: NORN_CONFIG_FILE, value: /etc/norn/config/norn.yml}

@@ -13,10 +13,6 @@ WARNING: MinIO has withdrawn {{ $values.minio.image }}: only nodes that already 
 
 WARNING: {{ $values.minio.image }} is frozen, and gets no security fixes. Set minio.image to this chart's default.
 {{- end }}
-{{- if and (include "norn.needsMinioLimit" .) (include "norn.isMinioUnlimited" .) }}
-
-WARNING: blocks can fill the volume of MinIO. Set retention.size to half of it; the oldest blocks beyond that are then deleted.
-{{- end }}
 {{- if and (not $values.retention.raw) (include "norn.retentionFloor" .) }}
 
 WARNING: samples are kept for 15d, although prometheusConfig has a shorter retention: set retention.raw to shorten it.

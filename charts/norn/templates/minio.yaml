@@ -16,9 +16,6 @@ apiVersion: v1
 kind: Service
 metadata:
   {{- include "norn.metadata" (dict "root" . "name" $name "component" "minio") | nindent 2 }}
-  {{- if include "norn.minioLimit" . }}
-  annotations: {norn/size-limit: "true"}
-  {{- end }}
 spec:
   selector:
     {{- include "norn.selector" . | nindent 4 }}
@@ -30,9 +27,6 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "norn.metadata" (dict "root" . "name" $name "component" "minio") | nindent 2 }}
-  {{- if include "norn.minioLimit" . }}
-  annotations: {norn/size-limit: "true"}
-  {{- end }}
 spec:
   serviceName: {{ $name }}
   replicas: 1

@@ -14,6 +14,8 @@ pub struct ConfiguredRetention {
     pub hour_ms: Option<u64>,
     /// Maximum size of all blocks' objects.
     pub size_bytes: Option<u64>,
+    /// What replaces a missing `size_bytes`, unless the cluster already runs without a size limit. It never lowers a limit.
+    pub initial_size_bytes: Option<u64>,
     /// How long a removal can be undone, ms.
     pub undo_ms: Option<u64>,
 }
@@ -33,7 +35,9 @@ impl ConfiguredRetention {
         match in_force {
             Some(in_force) => {
                 let default = RetentionRules::from_time(Some(Self::DEFAULT_MS));
-                self.fill_from(in_force.widest_recent(now_ms).widest(default), in_force.undo_ms)
+                let kept =
+                    self.initial_size_bytes.zip(in_force.rules.size_bytes).map(|(own, set)| own.max(set));
+                self.fill_from(in_force.widest_recent(now_ms).widest(default), kept, in_force.undo_ms)
             }
             None => self.with_defaults(),
         }
@@ -41,10 +45,16 @@ impl ConfiguredRetention {
 
     /// Returns the rules and the undo window (ms) of a cluster that has none in force.
     pub fn with_defaults(&self) -> (RetentionRules, i64) {
-        self.fill_from(RetentionRules::from_time(Some(Self::DEFAULT_MS)), ClusterRetention::UNDO_MS)
+        let default = RetentionRules::from_time(Some(Self::DEFAULT_MS));
+        self.fill_from(default, self.initial_size_bytes, ClusterRetention::UNDO_MS)
     }
 
-    fn fill_from(&self, other_rules: RetentionRules, other_undo_ms: i64) -> (RetentionRules, i64) {
+    fn fill_from(
+        &self,
+        other_rules: RetentionRules,
+        other_size_bytes: Option<u64>,
+        other_undo_ms: i64,
+    ) -> (RetentionRules, i64) {
         let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
         let limit = |ms: u64| Some(signed(ms)).filter(|ms| *ms > 0);
         let base = self.raw_ms.map_or(other_rules, |ms| RetentionRules::from_time(limit(ms)));
@@ -52,7 +62,7 @@ impl ConfiguredRetention {
             raw_ms: base.raw_ms,
             five_minutes_ms: self.five_minutes_ms.map_or(base.five_minutes_ms, limit),
             hour_ms: self.hour_ms.map_or(base.hour_ms, limit),
-            size_bytes: self.size_bytes.or(base.size_bytes).filter(|bytes| *bytes > 0),
+            size_bytes: self.size_bytes.or(other_size_bytes).filter(|bytes| *bytes > 0),
         };
         (rules, self.undo_ms.map_or(other_undo_ms, signed))
     }
@@ -61,6 +71,26 @@ impl ConfiguredRetention {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_initial_size_limits_only_a_new_or_limited_cluster() {
+        let in_force = |size_bytes| {
+            let rules = RetentionRules { size_bytes, ..RetentionRules::default() };
+            Some(ClusterRetention { rules, undo_ms: 7, change: None })
+        };
+        for (size_bytes, in_force, expected) in [
+            (None, None, Some(10)),
+            (None, in_force(Some(5)), Some(10)),
+            (None, in_force(Some(50)), Some(50)),
+            (None, in_force(None), None),
+            (Some(3), in_force(None), Some(3)),
+            (Some(0), None, None),
+        ] {
+            let configured =
+                ConfiguredRetention { size_bytes, initial_size_bytes: Some(10), ..Default::default() };
+            assert_eq!(configured.over(in_force, TimestampMs(0)).0.size_bytes, expected, "{in_force:?}");
+        }
+    }
 
     #[test]
     fn a_missing_setting_shortens_nothing() {

@@ -141,6 +141,9 @@ pub(crate) struct RetentionFlags {
     /// Maximum total size of blocks, excluding replicas and heads; the oldest are deleted first [default: no limit]
     #[arg(long = "storage.tsdb.retention.size", value_name = "SIZE", value_parser = size_bytes)]
     pub(crate) size_bytes: Option<u64>,
+    /// The chart's limit for its own store. It applies to a new cluster, and to one that has a lower limit
+    #[arg(long = "storage.tsdb.retention.initial-size", env = "NORN_INITIAL_RETENTION_SIZE", hide = true, value_parser = size_bytes)]
+    pub(crate) initial_size_bytes: Option<u64>,
     /// Retention of data downsampled to 5m; 0d keeps it forever [default: the raw retention]
     #[arg(long = "retention.resolution-5m", value_name = "DURATION", value_parser = duration_or_zero)]
     pub(crate) five_minutes: Option<Duration>,

@@ -44,6 +44,7 @@ impl RetentionSettings {
                 .or(storage.retention_size_bytes)
                 .or(config.tsdb.retention_size_bytes)
                 .or_else(|| part_of_disk(config.tsdb.retention_percentage?, objects?)),
+            initial_size_bytes: flags.initial_size_bytes,
             undo_ms: ms(flags.undo_window).or(storage.undo_window_ms),
         };
         let scrub_ms = ms(flags.scrub_interval).or(storage.scrub_interval_ms).unwrap_or(SCRUB_INTERVAL_MS);

@@ -43,6 +43,7 @@ fn flags_win_over_the_file_and_the_file_over_defaults() {
         five_minutes_ms: Some(30 * three_days_ms),
         hour_ms: Some(0),
         size_bytes: Some(10 << 30),
+        initial_size_bytes: None,
         undo_ms: Some(three_days_ms),
     };
     assert_eq!(made.retention.configured, expected);
