@@ -107,7 +107,7 @@ seriesLimits:
 # -- Tenants and grants, as in docs/tenants.md; platform_namespaces is the release's by default. Changes take effect within a minute, without a restart
 access: {}
 # -- Note which metrics are read, for the page Usage
-usage: false
+usage: true
 
 # What is scraped without further configuration. A job of the same name in prometheusConfig takes the place of one of these.
 scrape:

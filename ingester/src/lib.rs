@@ -51,6 +51,7 @@ mod shard;
 pub mod shipping;
 mod store_service;
 pub mod survivor;
+mod team_usage;
 #[cfg(test)]
 mod tests;
 

@@ -157,6 +157,10 @@ impl PushReceivers {
         self.sampler_intake.set_relabel_rules(rules);
     }
 
+    pub(crate) fn set_dropped_series(&self, list: Arc<drops::DropList>) {
+        self.sampler_intake.set_dropped_series(list);
+    }
+
     pub(crate) fn set_ha_pair_labels(&self, labels: HaPairLabels) {
         self.pairs.labels.store(Arc::new(labels));
     }

@@ -62,6 +62,7 @@ use crate::store_service::StoreService;
 use crate::store_service::digest_service::DigestService;
 use crate::store_service::reads::ReadAdmission;
 use crate::store_service::sample_times_service::SampleTimesService;
+use crate::team_usage::TeamUsage;
 use crate::{DataDir, IngesterConfig, IngesterError, NodeIdentity, SettingsRequest};
 use peers::{GrpcTransport, PeerAddresses, RaftService};
 
@@ -253,6 +254,11 @@ impl IngesterRole {
         self.pushes.set_relabel_rules(rules);
     }
 
+    /// Reloads the list of the pushed series that are left out.
+    pub fn set_dropped_series(&self, list: Arc<drops::DropList>) {
+        self.pushes.set_dropped_series(list);
+    }
+
     /// Asks for settings of the cluster; they apply once a majority has loaded them. A read-only cluster shows another
     /// one, and keeps that one's settings.
     pub fn want_settings(&self, wanted: SettingsRequest) {
@@ -436,6 +442,9 @@ impl IngesterRole {
         };
         self.context.spawn("memory of heads", heads_memory.run(shutdown()));
         self.context.spawn("use of limits", self.series_use.clone().run(shutdown()));
+        let teams =
+            TeamUsage::new(self.shards.clone(), self.control.feed.clone(), &self.config, &self.context);
+        self.context.spawn("usage by team", teams.run(shutdown()));
         let spare_bytes = Arc::new(AtomicU64::new(u64::MAX));
         let room = RoomReporter {
             heads_bytes_max: self.config.heads_bytes_max,

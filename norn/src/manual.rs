@@ -140,6 +140,7 @@ static PAGES: &[(&str, &str)] = include_pages![
     "runbooks/NornReplicaBehind.md",
     "runbooks/NornReplicasShareZone.md",
     "runbooks/NornRetentionDroppedMuch.md",
+    "runbooks/NornRuleInputDropped.md",
     "runbooks/NornRulesFailing.md",
     "runbooks/NornRulesNotEvaluated.md",
     "runbooks/NornSamplesDropped.md",

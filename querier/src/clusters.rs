@@ -6,7 +6,7 @@
 //!    querier announces of the local cluster, and `scrapes` whether its samples are complete.
 //! 3. `choice` makes the sources of a query from them, `rule_scope` those of a rule, and `as_cluster` those of a query that
 //!    takes the view of one cluster. `absent` decides how a rule does without some. `crate::fan_out` reads them.
-//! 4. `health` says what is wrong with each entry, for the status, the gauges and the alarms.
+//! 4. `health` says what is wrong with each entry, for the status, the gauges and the alarms. `dropped` says which series each cluster drops.
 //!
 //! Invariants: an entry is never silently skipped: it answers, or is reported as missing. No cluster is read over two routes,
 //! so nothing is counted twice.
@@ -14,6 +14,7 @@
 mod absent;
 mod as_cluster;
 mod choice;
+mod dropped;
 mod files;
 mod health;
 mod own;

@@ -46,6 +46,7 @@ use crate::status::overview::ClusterOverview;
 use crate::status::pages::{AllRules, AllTargets, ListAlertmanagers};
 use crate::status::rules::RulersPort;
 use crate::status::targets::ScrapersPort;
+use crate::status::usage_of_cluster::AnyUsage;
 use crate::status::usage_sender::UsageSender;
 use crate::{QuerierConfig, QuerierError, forward};
 
@@ -97,7 +98,7 @@ impl QuerierRole {
         let cluster_list = Arc::new(ClusterList::new(Arc::clone(&clusters), context.clone()));
         cluster_list.start(&config.norn.global)?;
         // A querier without a cluster has no state; the clusters that it asks note its reads.
-        let usage = (config.norn.counts_usage && is_member)
+        let usage = (config.norn.counts_usage() && is_member)
             .then(|| Arc::new(UsageSender::new(Arc::clone(&session), metrics.clone())));
         let queries = Queries::new(QueryPorts {
             usage: usage.as_ref().map(|sender| Arc::clone(&sender.log)),
@@ -161,6 +162,7 @@ impl QuerierRole {
     /// Returns Prometheus's query API, and the page.
     pub fn http_routes(&self) -> RouteTable {
         let metrics = self.context.metrics().clone();
+        let limits = self.config.norn.limits.as_ref();
         api::query_routes(QueryApi {
             queries: Arc::clone(&self.queries),
             targets: Arc::new(self.all_targets()),
@@ -169,7 +171,11 @@ impl QuerierRole {
                 session: Arc::clone(&self.session),
                 clusters: Arc::clone(&self.clusters),
             }),
-            usage: self.usage.clone().map(|sender| sender as _),
+            usage: Some(Arc::new(self.any_usage())),
+            team_label: access::choose_team_label(
+                limits.map_or("", |limits| &limits.label),
+                &self.config.tenants,
+            ),
             status: self.config.status.clone(),
             metrics: Arc::new(move || metrics.encode()),
             has_state: self.is_member(),
@@ -242,8 +248,13 @@ impl QuerierRole {
             alarms: Arc::clone(&self.alarms),
             alertmanagers: self.alertmanagers.clone(),
             scrapers: self.scrapers(),
+            usage: self.any_usage(),
             shutdown: self.context.shutdown(),
         }))
+    }
+
+    fn any_usage(&self) -> AnyUsage {
+        AnyUsage { clusters: Arc::clone(&self.clusters), own: self.usage.clone() }
     }
 
     fn all_targets(&self) -> AllTargets {

@@ -10,4 +10,5 @@ mod reports;
 pub(crate) mod retention;
 pub(crate) mod rules;
 pub(crate) mod targets;
+pub(crate) mod usage_of_cluster;
 pub(crate) mod usage_sender;

@@ -325,7 +325,8 @@ fn decode_response(
     response: InstantResponse,
 ) -> Result<(Vec<QuerySample>, ResultNotes), RulerError> {
     let InstantResponse { samples, warnings, missing, scrape_gap, has_origins } = response;
-    for warning in &warnings {
+    // A warning about dropped series would repeat for as long as the entry exists. The rule's status logs it once.
+    for warning in warnings.iter().filter(|warning| !warning.contains(drops::SETTING)) {
         warn!(address, warning, "rule query returned a warning");
     }
     let mut decoded = Vec::with_capacity(samples.len());

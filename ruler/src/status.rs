@@ -111,6 +111,10 @@ impl RuleStatus {
         !self.warnings.is_empty() || self.missing_metrics.as_ref().is_some_and(|metrics| !metrics.is_empty())
     }
 
+    fn find_drop_warning(&self) -> Option<&str> {
+        self.warnings.iter().map(String::as_str).find(|warning| warning.contains(drops::SETTING))
+    }
+
     pub(crate) fn list_holds(&self) -> impl Iterator<Item = &AlertHold> {
         self.alerts.iter().filter_map(|(_, alert)| alert.find_hold())
     }
@@ -246,7 +250,20 @@ impl SharedStatus {
         let first = warnings.iter().take(WARNINGS_MAX);
         let warnings =
             first.map(|text| text[..text.floor_char_boundary(WARNING_BYTES_MAX)].to_owned()).collect();
-        self.0.lock().change_rule(index, |rule| rule.warnings = warnings);
+        self.0.lock().change_rule(index, |rule| {
+            let had_warning = rule.find_drop_warning().is_some();
+            rule.warnings = warnings;
+            if let Some(warning) = rule.find_drop_warning().filter(|_| !had_warning) {
+                tracing::warn!(rule = rule.rule.name(), warning, "a rule needs series that are dropped");
+            }
+        });
+    }
+
+    /// Returns the rules that need dropped series, by their indexes, each with the warning that says so.
+    pub(crate) fn list_drop_warnings(&self) -> Vec<(usize, String)> {
+        let progress = self.0.lock();
+        let rules = progress.status.rules.iter().enumerate();
+        rules.filter_map(|(index, rule)| Some((index, rule.find_drop_warning()?.to_owned()))).collect()
     }
 
     pub(crate) fn note_missing_metrics(&self, index: usize, metrics: Option<Vec<String>>) {

@@ -8,6 +8,7 @@ pub(crate) mod reading;
 use std::sync::Arc;
 
 use access::Tenants;
+use drops::DropList;
 use model::{TimestampMs, stale_nan};
 use scrape::ExpositionFormat;
 use writer::{AppendData, HandleSample, SeriesHandle};
@@ -28,6 +29,8 @@ pub(crate) struct ScrapeCounts {
     pub(crate) scraped: u64,
     /// Samples after metric relabeling.
     pub(crate) kept: u64,
+    /// Samples that `norn.dropped_series` has left out.
+    pub(crate) dropped: u64,
     /// Series that the previous scrape did not have.
     pub(crate) added: u64,
     /// Samples of series that occurred before in the same body.
@@ -42,12 +45,29 @@ pub(crate) struct ScrapeCounts {
 pub(crate) struct TargetMemory {
     pub(crate) series: SeriesCache,
     pub(crate) families: FamilyMetadata,
+    /// The list by which the cached series were labelled.
+    pub(crate) dropped_series: Arc<DropList>,
 }
 
 impl TargetMemory {
     /// Creates the state of a new target.
     pub(crate) fn new(room: Arc<SeriesRoom>) -> Box<Self> {
-        Box::new(Self { series: SeriesCache::new(room), families: FamilyMetadata::default() })
+        Box::new(Self {
+            series: SeriesCache::new(room),
+            families: FamilyMetadata::default(),
+            dropped_series: Arc::default(),
+        })
+    }
+
+    /// Adopts a list of dropped series, and returns the series that end by it.
+    pub(crate) fn adopt(&mut self, list: Arc<DropList>) -> Vec<SeriesHandle> {
+        if std::mem::replace(&mut self.dropped_series, list) == self.dropped_series {
+            return Vec::new();
+        }
+        self.series.forget_dropped(|series| {
+            let labels = series.labels();
+            self.dropped_series.drops(|name| labels.get(name))
+        })
     }
 
     /// Causes metadata and exemplars to be sent again, since some may have been lost.

@@ -70,6 +70,8 @@ impl DropReason {
 service::metrics! {
     /// All metrics of a scraper.
     pub(crate) struct ScraperMetrics {
+        /// Scraped samples that norn.dropped_series has left out
+        pub(crate) dropped_by_list: Counter = "norn_scrape_dropped_series_samples",
         /// Actual intervals between scrapes
         interval_length: Family<IntervalLabels, Histogram> = "prometheus_target_interval_length_seconds"
             => Family::new_with_constructor(|| Histogram::new(INTERVAL_BUCKETS)),

@@ -8,6 +8,7 @@ use access::FollowedTenants;
 use config::ScrapeDefaults;
 use discovery::kubernetes::KubernetesClusters;
 use discovery::{DiscoverySet, ScrapeConfig};
+use drops::DropList;
 use http_client::StreamDialer;
 use operator::{OperatorFollower, OperatorJobs};
 use parking_lot::Mutex;
@@ -21,7 +22,7 @@ use tokio::task::JoinError;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
-use tracing::warn;
+use tracing::{info, warn};
 use writer::ShardWriter;
 
 use crate::discovery as follow;
@@ -80,6 +81,7 @@ pub(crate) struct ScraperShared {
     pub(crate) endings_log: LossLog,
     pub(crate) failures: FailureLogs,
     pub(crate) tenants: FollowedTenants,
+    pub(crate) dropped_series: watch::Receiver<Arc<DropList>>,
     /// Whether to accept Zstandard, see [`ScraperConfig::asks_for_zstd`].
     pub(crate) asks_for_zstd: bool,
     /// See [`ScraperConfig::reads_starts`].
@@ -96,6 +98,7 @@ pub struct Scraper {
     board: Arc<StatusBoard>,
     jobs: watch::Sender<OperatorJobs>,
     global: watch::Sender<Arc<ScrapeDefaults>>,
+    dropped_series: watch::Sender<Arc<DropList>>,
     operator: Option<OperatorFollower>,
     targets: watch::Sender<Arc<TargetList>>,
     clusters: KubernetesClusters,
@@ -114,6 +117,7 @@ impl ScraperShared {
         session: KnownSession,
         writer: Arc<ShardWriter>,
         metrics: ScraperMetrics,
+        dropped_series: watch::Receiver<Arc<DropList>>,
     ) -> Arc<Self> {
         let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
         let buffer = WriteBuffer::new(
@@ -145,6 +149,7 @@ impl ScraperShared {
             endings_log: LossLog::default(),
             failures: FailureLogs::default(),
             tenants: config.tenants,
+            dropped_series,
             asks_for_zstd: config.asks_for_zstd,
             reads_starts: config.reads_starts,
         })
@@ -170,8 +175,9 @@ impl Scraper {
         let shared_config = config.clone();
         let shared_context = context.clone();
         let shared_metrics = metrics.clone();
+        let (dropped_series, shared_drops) = watch::channel(Arc::default());
         let shared = WhenKnown::new(session.clone(), |session| {
-            ScraperShared::new(shared_config, shared_context, session, writer, shared_metrics)
+            ScraperShared::new(shared_config, shared_context, session, writer, shared_metrics, shared_drops)
         });
         Ok(Self {
             context: context.clone(),
@@ -182,6 +188,7 @@ impl Scraper {
             board: Arc::default(),
             jobs: watch::Sender::new(jobs.into_iter().map(Arc::new).collect()),
             global: watch::Sender::new(Arc::new(config.global)),
+            dropped_series,
             operator: config.norn.operator.clone().map(|operator| {
                 OperatorFollower::new(operator, config.clusters.clone()).with_tenants(config.tenants)
             }),
@@ -199,6 +206,14 @@ impl Scraper {
     pub fn reload(&self, jobs: Vec<ScrapeConfig>, global: ScrapeDefaults) {
         self.jobs.send_replace(jobs.into_iter().map(Arc::new).collect());
         self.global.send_replace(Arc::new(global));
+    }
+
+    /// Replaces the list of the series that are left out. Each target follows at its next scrape.
+    pub fn set_dropped_series(&self, list: Arc<DropList>) {
+        if **self.dropped_series.borrow() != *list {
+            info!(entries = list.entries().len(), "scrapes follow a new list of dropped series");
+            self.dropped_series.send_replace(list);
+        }
     }
 
     /// Returns the gRPC services for the status of targets and their progress.

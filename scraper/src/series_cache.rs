@@ -231,6 +231,18 @@ impl SeriesCache {
         current.filter_map(|line| line.content.series().cloned()).collect()
     }
 
+    /// Forgets the lines whose meaning may change with the list of dropped series, so that the next scrape labels them again.
+    /// Returns the current series that are dropped from now on.
+    pub(crate) fn forget_dropped(&mut self, is_dropped: impl Fn(&SeriesHandle) -> bool) -> Vec<SeriesHandle> {
+        let mut ended = self.current();
+        ended.retain(&is_dropped);
+        self.forget(|line| {
+            let meaning = line.content.meaning();
+            meaning.is_dropped || meaning.part.is_some() || meaning.series.as_ref().is_some_and(&is_dropped)
+        });
+        ended
+    }
+
     /// Records the exemplars of a line and returns whether they changed: targets repeat them.
     pub(crate) fn note_exemplars(&mut self, id: LineId, exemplars: &[SampleExemplar]) -> bool {
         let parts = |exemplar: &SampleExemplar| {
@@ -319,7 +331,10 @@ mod tests {
         for line in lines.split(',').filter(|line| !line.is_empty()) {
             let (line, timed) = line.strip_prefix('!').map_or((line, false), |line| (line, true));
             let id = cache.find(line.as_bytes()).unwrap_or_else(|| {
-                cache.insert(line.as_bytes(), LineSeries { series: Some(series(line)), part: None })
+                cache.insert(
+                    line.as_bytes(),
+                    LineSeries { series: Some(series(line)), ..LineSeries::default() },
+                )
             });
             cache.touch(id, timed);
         }

@@ -212,6 +212,7 @@ impl TargetLoop {
         let (mut collected, counts, result) = self.collect(response, target.clone(), time_ms).await;
         let duration_seconds = started.elapsed().as_secs_f64();
         self.report_repeated_samples(target, counts.repeated);
+        self.shared.metrics.dropped_by_list.inc_by(counts.dropped);
         let (health, error) = match result {
             Ok(()) if counts.left_out > 0 => {
                 (TargetHealth::Up, self.report_left_out_samples(target, counts.left_out))
@@ -270,8 +271,12 @@ impl TargetLoop {
             memory.forget_sent();
         }
         let tenants = self.shared.tenants.as_ref().map(|tenants| Arc::clone(&tenants.borrow()));
+        let dropped_series = Arc::clone(&self.shared.dropped_series.borrow());
         let work = tokio::task::spawn_blocking(move || {
-            let (data, counts, result) = collect(response, &target, time_ms, &mut memory, tenants.as_deref());
+            let ended = memory.adopt(dropped_series);
+            let (mut data, counts, result) =
+                collect(response, &target, time_ms, &mut memory, tenants.as_deref());
+            data.samples.extend(markers(ended, time_ms));
             let new_metadata = (!data.metadata.is_empty()).then(|| memory.families.all());
             (memory, new_metadata, (data, counts, result))
         });

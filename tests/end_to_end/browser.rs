@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::clusters::ThreeClusters;
+use crate::dropped_series::{Shop, until_value};
 use crate::harness::relay::LinkQuality;
 use crate::harness::{
     LocalCluster, NornProcess, RemoteWriter, WebhookInbox, free_ports, now_ms, series, until,
@@ -96,6 +97,18 @@ async fn a_browser_shows_the_elected_replica_of_an_ha_pair() {
     let dir = tempfile::tempdir().expect("a directory");
     let norn = NornProcess::standalone(dir.path(), free_ports(1), &[]).await;
     run("tests/pairs.mjs", &[("NORN_URL", format!("http://{}", norn.address))]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
+async fn a_browser_finds_the_team_that_has_grown_and_checks_a_cut() {
+    let shop = Shop::start().await;
+    let api = shop.norn.api();
+    shop.push("payments", 100).await;
+    until_value(&api, r#"sum(norn_usage_series{team="pay"} offset 8s)"#, Some(100.0)).await;
+    shop.push("refunds", 100).await;
+    until_value(&api, r#"sum(norn_usage_series{team="pay"})"#, Some(200.0)).await;
+    run("tests/usage.mjs", &[("NORN_URL", api.url().to_owned())]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -45,6 +45,8 @@ enum PanelStyle {
     ErrorCount,
     /// Lines over time.
     Lines,
+    /// The newest values as bars.
+    Bars,
 }
 
 struct DashboardPanel {
@@ -76,7 +78,7 @@ const fn number(
 }
 
 /// The rows, each with its panels.
-const ROWS: [(&str, &[DashboardPanel]); 7] = [
+const ROWS: [(&str, &[DashboardPanel]); 8] = [
     (
         "At a glance",
         &[
@@ -277,6 +279,53 @@ const ROWS: [(&str, &[DashboardPanel]); 7] = [
         ],
     ),
     (
+        "Teams",
+        &[
+            lines(
+                "Series by team",
+                "short",
+                "The ten with the most. Around a change of leaders, scrapes find a shard at two ingesters or at none.",
+                &[(
+                    "topk(10, sum by (team) (max by (cluster, shard, team) (last_over_time(norn_usage_series{}[2m]))))",
+                    "{{team}}",
+                )],
+            ),
+            lines(
+                "Samples a second by team",
+                "short",
+                "The ten with the most.",
+                &[(
+                    "topk(10, sum by (team) (max by (cluster, shard, team) (last_over_time(norn_usage_samples_per_second{}[2m]))))",
+                    "{{team}}",
+                )],
+            ),
+            DashboardPanel {
+                title: "Teams that grew most",
+                about: "Series added since the start of the time range.",
+                look: PanelStyle::Bars,
+                unit: "short",
+                queries: &[(
+                    "sort_desc(topk(10, sum by (team) (max by (cluster, shard, team) (last_over_time(norn_usage_series{}[2m])) \
+                     or label_replace(-max by (cluster, shard, team) (last_over_time(norn_usage_series{}[2m] offset $__range)), \"at\", \"start\", \"\", \"\")) > 0))",
+                    "{{team}}",
+                )],
+            },
+            DashboardPanel {
+                title: "Metrics of $team that grew most",
+                about: "Series added since the start of the time range. Choose the team at the top.",
+                look: PanelStyle::Bars,
+                unit: "short",
+                queries: &[(
+                    "sort_desc(topk(10, sum by (metric) (\
+                     label_replace(count by (__name__) ({$team_label=\"$team\", __name__!=\"\", __ignore_usage__=\"\"}), \"metric\", \"$1\", \"__name__\", \"(.+)\") \
+                     or label_replace(-label_replace(count by (__name__) ({$team_label=\"$team\", __name__!=\"\", __ignore_usage__=\"\"} offset $__range), \
+                     \"metric\", \"$1\", \"__name__\", \"(.+)\"), \"at\", \"start\", \"\", \"\")) > 0))",
+                    "{{metric}}",
+                )],
+            },
+        ],
+    ),
+    (
         "Processes",
         &[
             lines(
@@ -297,7 +346,7 @@ fn dashboard() -> Value {
     for (title, of_row) in ROWS {
         panels.push(json!({"type": "row", "title": title, "gridPos": {"x": 0, "y": top, "w": COLUMNS, "h": 1}, "panels": []}));
         let (width, height) = match of_row[0].look {
-            PanelStyle::Lines => (COLUMNS / of_row.len() as u64, 8),
+            PanelStyle::Lines | PanelStyle::Bars => (COLUMNS / of_row.len() as u64, 8),
             PanelStyle::Number | PanelStyle::ErrorCount => (COLUMNS / of_row.len() as u64, 4),
         };
         for (left, panel) in (0..).step_by(width as usize).zip(of_row) {
@@ -313,12 +362,20 @@ fn dashboard() -> Value {
         "query": {"query": "label_values(norn_build_info, job)", "refId": "job"}, "refresh": 2,
         "multi": true, "includeAll": true, "allValue": ".+", "current": {"text": ["All"], "value": ["$__all"]},
     });
+    let choice = |name: &str, label: &str| {
+        json!({
+            "name": name, "label": label, "type": "query", "datasource": {"type": "prometheus", "uid": "${datasource}"},
+            "query": {"query": format!("label_values(norn_usage_series, {name})"), "refId": name}, "refresh": 2,
+        })
+    };
     json!({
         "title": "Norn", "uid": "norn", "tags": ["norn"], "schemaVersion": 39, "editable": true,
         "time": {"from": "now-1h", "to": "now"}, "refresh": "30s",
         "templating": {"list": [
             {"name": "datasource", "label": "Data source", "type": "datasource", "query": "prometheus"},
             jobs,
+            choice("team_label", "Label of teams"),
+            choice("team", "Team"),
         ]},
         "panels": panels,
     })
@@ -340,7 +397,11 @@ impl DashboardPanel {
             let steps = json!([{"color": "green", "value": null}, {"color": "red", "value": 0.001}]);
             defaults["thresholds"] = json!({"mode": "absolute", "steps": steps});
         }
-        let kind = if self.look == PanelStyle::Lines { "timeseries" } else { "stat" };
+        let kind = match self.look {
+            PanelStyle::Lines => "timeseries",
+            PanelStyle::Bars => "bargauge",
+            PanelStyle::Number | PanelStyle::ErrorCount => "stat",
+        };
         json!({
             "type": kind, "title": self.title, "description": self.about, "gridPos": position, "datasource": source,
             "fieldConfig": {"defaults": defaults, "overrides": []}, "targets": targets,
@@ -435,9 +496,14 @@ async fn the_dashboard_asks_for_what_is_there() {
     .await;
     for (expr, legend) in queries() {
         let expr = expr.replace("{}", "{job=~\".+\"}").replace("$__rate_interval", "1m");
+        let expr =
+            expr.replace("$__range", "1h").replace("$team_label", "namespace").replace("$team", "shop");
         let found = api.instant(&expr, None).await.unwrap_or_else(|error| panic!("{expr}: {error}"));
         let label = legend.strip_prefix("{{").and_then(|label| label.strip_suffix("}}"));
-        let named = |labels: &BTreeMap<String, String>| label.is_none_or(|label| labels.contains_key(label));
+        // The series without a team have a line too.
+        let named = |labels: &BTreeMap<String, String>| {
+            label.is_none_or(|label| label == "team" || labels.contains_key(label))
+        };
         assert!(found.iter().all(|(labels, _)| named(labels)), "{expr} has no label for {legend}");
     }
     for AlertingRule { expr, .. } in &alerts {

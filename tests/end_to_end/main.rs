@@ -39,6 +39,7 @@ mod differential;
 mod discovery;
 mod doctor;
 mod downsampling;
+mod dropped_series;
 mod empty_windows;
 mod exemplars;
 mod failover;

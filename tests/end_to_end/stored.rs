@@ -22,6 +22,7 @@ mod delta_origins;
 mod held_alert;
 mod marks;
 mod origins;
+mod readers;
 mod senders;
 mod skipped_spans;
 mod sole_tenant;

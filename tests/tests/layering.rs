@@ -49,6 +49,7 @@ const LAYERS: [&[&str]; 15] = [
         "alerts",
         "aws_identity",
         "usage",
+        "drops",
         "sample_table",
         "request_body",
     ],

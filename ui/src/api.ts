@@ -25,7 +25,7 @@ export interface Answer<T> {
   infos: string[];
 }
 
-export type Params = Record<string, string | number | undefined>;
+export type Params = Record<string, string | string[] | number | undefined>;
 
 /** Asks the chosen clusters for `path` below `/api/v1/`; parameters that are undefined are left out. */
 export async function ask<T>(
@@ -35,7 +35,9 @@ export async function ask<T>(
 ): Promise<Answer<T>> {
   const form = new URLSearchParams();
   for (const [name, value] of Object.entries({ clusters: chosenClusters().join(','), ...standpoint(), ...params })) {
-    if (value !== undefined && value !== '') form.set(name, String(value));
+    for (const one of [value].flat()) {
+      if (one !== undefined && one !== '') form.append(name, String(one));
+    }
   }
   const isPost = options.method === 'POST';
   const query = isPost || form.size === 0 ? '' : `?${form}`;

@@ -34,7 +34,7 @@ const SECTIONS: { title: string; places: Place[] }[] = [
       { path: '/queries', title: 'Query activity', page: lazy(() => import('./pages/queries')) },
       { path: '/cardinality', title: 'Cardinality', page: lazy(() => import('./pages/cardinality')), need: 'all tenants' },
       { path: '/limits', title: 'Series limits', page: lazy(() => import('./pages/limits')), isOfOwn: true },
-      { path: '/usage', title: 'Usage', page: lazy(() => import('./pages/usage')), isOfOwn: true },
+      { path: '/usage', title: 'Usage', page: lazy(() => import('./pages/usage')) },
       { path: '/clusters', title: 'Clusters', page: lazy(() => import('./pages/clusters')), isOfMany: true, need: 'admin' },
     ],
   },

@@ -66,8 +66,8 @@ norn:
   {{- if .Values.access }}
   access_file: access.yml
   {{- end }}
-  {{- if .Values.usage }}
-  usage: true
+  {{- if eq .Values.usage false }}
+  usage: false
   {{- end }}
   {{- include "norn.global" . | nindent 2 }}
   {{- if include "norn.discovers" . }}

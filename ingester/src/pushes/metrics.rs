@@ -40,7 +40,7 @@ service::metrics! {
         requests: Family<RequestLabel, Counter> = "requests",
         /// Samples and histograms stored, or stored already
         samples: Family<ProtocolLabel, Counter> = "samples",
-        /// Samples and histograms that norn.push_relabel_configs dropped
+        /// Samples and histograms that norn.dropped_series or norn.push_relabel_configs dropped
         dropped: Family<ProtocolLabel, Counter> = "samples_dropped",
         /// Samples and histograms that are not stored, by reason; all but ha_standby are lost
         refused: Family<RefusalLabel, Counter> = "samples_refused",
@@ -111,7 +111,7 @@ impl PushObserver for PushReporter {
             info!(
                 origin = protocol,
                 samples = pushed.dropped,
-                "dropping samples by norn.push_relabel_configs"
+                "dropping samples by norn.dropped_series or norn.push_relabel_configs"
             );
         }
         let result = match pushed.verdict {

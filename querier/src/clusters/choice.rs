@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use api::{Completeness, QueryAdmission, QueryContext, ReadScope, ViewSource};
+use api::{Completeness, FoundDrop, QueryAdmission, QueryContext, ReadScope, ViewSource};
 use model::labels::quote;
-use model::{LabelSet, TenantScope, TimeRange, TimestampMs};
+use model::{LabelSet, Matcher, TenantScope, TimeRange, TimestampMs};
 use storage::Queryable;
 
 use super::{ClusterSet, own};
@@ -331,6 +331,12 @@ impl ViewSource for ClusterSet {
             Some(wanted) => self.standpoint(wanted).implied_labels,
             None => self.find_only_labels(scope).unwrap_or_default(),
         }
+    }
+
+    fn find_drops(&self, scope: &ReadScope, selector: &[Matcher]) -> Vec<FoundDrop> {
+        let mut found = self.find_drops_in(selector, || scope.clusters.clone());
+        found.retain(|drop| !scope.is_own || drop.cluster.is_none() || self.own.is_none());
+        found
     }
 
     fn absence_warnings(&self) -> Vec<String> {

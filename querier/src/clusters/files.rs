@@ -121,6 +121,13 @@ impl ClusterList {
         Ok(())
     }
 
+    /// Replaces the own cluster's `norn.dropped_series`, of which queries warn.
+    pub fn set_dropped_series(&self, list: Arc<drops::DropList>) {
+        if let Some(own) = &self.clusters.own {
+            *own.dropped_series.write() = list;
+        }
+    }
+
     /// Sets whether the configuration has scrape jobs or selects monitors, so that the own cluster needs a scraper.
     pub fn set_has_scrape_jobs(&self, has_jobs: bool) {
         self.clusters.own.iter().for_each(|own| own.scrapes.has_jobs.store(has_jobs, Ordering::Relaxed));

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::{Completeness, QueryAdmission};
 use cluster::ControlState;
+use drops::DropList;
 use model::labels::METRIC_NAME;
 use model::{Matcher, TimeRange, TimestampMs};
 use parking_lot::RwLock;
@@ -91,6 +92,7 @@ pub(crate) struct OwnCluster {
     now_ms: fn() -> TimestampMs,
     scanned: RwLock<ScannedLabels>,
     pub(crate) scrapes: ScrapeWatch,
+    pub(crate) dropped_series: RwLock<Arc<DropList>>,
     /// Notified when a rule has got no answer, so that a shard may be down.
     pub(crate) suspected: Notify,
 }
@@ -107,6 +109,7 @@ impl OwnCluster {
             now_ms,
             scanned: RwLock::default(),
             scrapes: ScrapeWatch::default(),
+            dropped_series: RwLock::default(),
             suspected: Notify::new(),
         }
     }
@@ -142,6 +145,7 @@ impl OwnCluster {
             outage: self.describe_outage(&state),
             scraping: scrapes.scraping,
             caught_up_ms: scrapes.caught_up_ms,
+            dropped_series: Arc::clone(&self.dropped_series.read()),
             ..KnownCluster::default()
         })
     }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use api::{Completeness, QueryContext, ReadScope, ViewSource};
+use api::{Completeness, FoundDrop, QueryContext, ReadScope, ViewSource};
 use cluster::ClusterLevel;
 use model::{LabelSet, MatchOp, Matcher, TimestampMs};
 use proto::query::RuleScope;
@@ -115,6 +115,10 @@ impl ViewSource for RuleViews<'_> {
             }
             _ => LabelSet::default(),
         }
+    }
+
+    fn find_drops(&self, _: &ReadScope, selector: &[Matcher]) -> Vec<FoundDrop> {
+        self.clusters.find_drops_in(selector, || self.list_clusters())
     }
 
     fn reads_other_systems(&self) -> bool {

@@ -21,7 +21,8 @@ use proto::clusters::scope::Completeness as WireCompleteness;
 use proto::clusters::{
     Announcement, CardinalityRequest, ChangesRequest, ChangesResponse, Cluster, EvaluatePart,
     EvaluateRequest, ExemplarsRequest, LabelsRequest, ListResponse, MetadataRequest, RulesRequest, Scope,
-    SelectPart, SelectRequest as WireSelectRequest, TargetsRequest, WatchRequest,
+    SelectPart, SelectRequest as WireSelectRequest, TargetsRequest, UsageRequest, UsageResponse,
+    WatchRequest,
 };
 use proto::convert::{cardinality_to_wire, exemplars_to_wire, label_sets_to_wire, metadata_to_wire};
 use proto::error::status;
@@ -51,6 +52,7 @@ use crate::status::alarms::FiringAlarms;
 use crate::status::pages::{ListAlertmanagers, label_alerts, label_targets, mark_own_groups};
 use crate::status::rules::RulersPort;
 use crate::status::targets::ScrapersPort;
+use crate::status::usage_of_cluster::AnyUsage;
 
 /// How often to check for changes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -78,6 +80,7 @@ pub(crate) struct ClustersService {
     /// Where a hub sends its alarms; `None` for a member of a cluster.
     pub(crate) alertmanagers: Option<Arc<ListAlertmanagers>>,
     pub(crate) scrapers: ScrapersPort,
+    pub(crate) usage: AnyUsage,
     pub(crate) shutdown: CancellationToken,
 }
 
@@ -415,6 +418,7 @@ impl ClustersApi for ClustersService {
     async fn label_names(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
         let LabelsRequest { scope, labels } = request.into_inner();
         let request = label_request(&labels.unwrap_or_default()).await?;
+        self.queries.note_listing(&Caller::UNRESTRICTED, READER, &request.selectors);
         let run = |view: Arc<FanOut>| {
             let request = &request;
             async move { view.label_names(request).await }
@@ -427,6 +431,7 @@ impl ClustersApi for ClustersService {
         let LabelsRequest { scope, labels } = request.into_inner();
         let labels = labels.unwrap_or_default();
         let request = label_request(&labels).await?;
+        self.queries.note_listing(&Caller::UNRESTRICTED, READER, &request.selectors);
         let run = |view: Arc<FanOut>| {
             let request = &request;
             let name = &labels.name;
@@ -439,6 +444,7 @@ impl ClustersApi for ClustersService {
     async fn series(&self, request: Request<LabelsRequest>) -> Result<Response<ListResponse>, Status> {
         let LabelsRequest { scope, labels } = request.into_inner();
         let request = label_request(&labels.unwrap_or_default()).await?;
+        self.queries.note_listing(&Caller::UNRESTRICTED, READER, &request.selectors);
         let run = |view: Arc<FanOut>| {
             let request = &request;
             async move { view.series(request).await }
@@ -511,6 +517,15 @@ impl ClustersApi for ClustersService {
         active.extend(view.targets(&mut rest).await.map_err(|error| refused(&error.into()))?);
         let unlisted_dropped = rest.dropped_counts().into_iter().collect();
         Ok(listed(&TargetsResponse { active, unlisted_dropped, ..TargetsResponse::default() }, rest.warnings))
+    }
+
+    async fn usage(&self, request: Request<UsageRequest>) -> Result<Response<ListResponse>, Status> {
+        let UsageRequest { scope, tenants } = request.into_inner();
+        let state =
+            self.usage.read(&self.view(scope)?, tenants).await.map_err(|error| refused(&error.into()))?;
+        let encode =
+            move || listed(&UsageResponse { state: state.map(|state| state.encode().into()) }, Vec::new());
+        service::blocking(encode).await.map_err(|error| status(ErrorKind::Internal, error.to_string()))
     }
 
     async fn cardinality(

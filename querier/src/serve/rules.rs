@@ -139,7 +139,13 @@ impl RuleQuery<'_> {
     async fn evaluate_alerting(&self) -> Result<InstantResponse, Status> {
         let of_all = self.run(&self.views).await;
         let is_incomplete = match &of_all {
-            Ok(result) => result.warnings.iter().any(|warning| warning.contains(PARTIAL_RESULT)),
+            Ok(result) => {
+                // The reason of a drop is the user's text.
+                result
+                    .warnings
+                    .iter()
+                    .any(|warning| warning.contains(PARTIAL_RESULT) && !warning.contains(drops::SETTING))
+            }
             Err(error) => error.code() == Code::Unavailable,
         };
         let clusters = is_incomplete.then(|| RuleClusters::find(&self.views)).flatten();

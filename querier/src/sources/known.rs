@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::ReadCluster;
+use drops::{DropEntry, DropList};
 use model::labels::{METRIC_NAME, quote};
 use model::{LabelSet, Matcher, TimeRange, TimestampMs};
 use proto::clusters as wire;
@@ -45,6 +46,7 @@ pub(crate) struct KnownCluster {
     pub(crate) presence: Presence,
     /// Whether a querier of its path tells an Alertmanager of its absence or outage.
     pub(crate) is_reported: bool,
+    pub(crate) dropped_series: Arc<DropList>,
 }
 
 /// Whether a cluster answers, as the queriers on the way to it have found.
@@ -287,7 +289,16 @@ impl From<&KnownCluster> for wire::Cluster {
             presence: presence.into(),
             absence: known.absence().unwrap_or_default().to_owned(),
             is_reported: known.is_reported,
+            dropped_series: known.dropped_series.entries().iter().map(drop_entry_to_wire).collect(),
         }
+    }
+}
+
+fn drop_entry_to_wire(entry: &DropEntry) -> wire::DroppedSeries {
+    wire::DroppedSeries {
+        selector: entry.text.clone(),
+        reason: entry.reason.clone(),
+        is_preview: entry.is_preview,
     }
 }
 
@@ -305,7 +316,13 @@ impl From<wire::Cluster> for KnownCluster {
             WirePresence::Away => Presence::Away { reason },
             WirePresence::Assumed => Presence::Assumed { reason },
         };
+        // An entry that only a newer release can parse must not cost the whole cluster.
+        let parse = |entry: &wire::DroppedSeries| {
+            api::parse_drop_entry(&entry.selector, &entry.reason, entry.is_preview).ok()
+        };
+        let dropped = wire.dropped_series.iter().filter_map(parse).collect();
         Self {
+            dropped_series: Arc::new(DropList::new(dropped, BTreeMap::new())),
             presence,
             scraping: wire.scraping(),
             caught_up_ms: wire.caught_up_ms.map(TimestampMs),

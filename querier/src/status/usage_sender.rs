@@ -4,8 +4,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::UsageSource;
-use async_trait::async_trait;
 use model::{ErrorReason, TimestampMs};
 use session::{ClusterSession, SessionError};
 use storage::StorageError;
@@ -69,14 +67,12 @@ impl UsageSender {
         }
         Ok(())
     }
-}
 
-#[async_trait]
-impl UsageSource for UsageSender {
-    async fn state(&self, tenants: &[Arc<str>]) -> Result<UsageState, StorageError> {
+    /// Returns the reads that concern some tenants, or all for none, including the latest of this process.
+    pub(crate) async fn read_state(&self, tenants: Vec<String>) -> Result<UsageState, StorageError> {
         let read = async {
             self.send().await?;
-            self.session.read_usage(tenants.iter().map(ToString::to_string).collect()).await
+            self.session.read_usage(tenants).await
         };
         read.await.map_err(|error| {
             StorageError::from_reason(error.kind(), ErrorReason::with_context("cannot read the usage", error))

@@ -1,4 +1,4 @@
-//! Watches what keeps rules from doing their work: raises alarms for groups that stall or fail, and notes outages as gaps in the data.
+//! Watches what keeps rules from doing their work: raises alarms for groups that stall, fail or lose input to a drop, and notes outages as gaps in the data.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use model::{NodeId, TimestampMs};
 use proto::timers::RULES_ALARM_DELAY;
 use session::AlarmCheck;
 
+use super::dropped_input;
 use crate::groups::GroupWorkers;
 use crate::status::GroupProblem;
 
@@ -41,6 +42,8 @@ pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
     let session = &groups.ports.session;
     let mut stalled = session.alarm_check(Alarm::RulesNotEvaluated, Duration::ZERO);
     let mut failing = session.alarm_check(Alarm::RulesFailing, RULES_ALARM_DELAY);
+    let mut dropped = session.alarm_check(Alarm::RuleInputDropped, Duration::ZERO);
+    dropped.report_undecided();
     stalled.report_undecided();
     failing.report_undecided();
     let session = session.wait_joined().await;
@@ -59,6 +62,7 @@ pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
         let problems = find_problems(groups, &state, node);
         problems.report(&problems.stalled, &mut stalled);
         problems.report(&problems.failing, &mut failing);
+        problems.report(dropped_input::describe(groups).as_slice(), &mut dropped);
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }

@@ -22,11 +22,13 @@ pub(crate) struct ConvertedSeries {
     key_hash: u64,
     /// `None` if metric relabelling drops it.
     pub(crate) series: Option<SeriesHandle>,
+    /// Whether it has no series because of `norn.dropped_series`.
+    pub(crate) is_dropped: bool,
 }
 
 impl ConvertedSeries {
     pub(crate) fn new(key: Vec<u8>, series: Option<SeriesHandle>) -> Self {
-        Self { key_hash: xxh3_64(&key), key, series }
+        Self { key_hash: xxh3_64(&key), key, series, is_dropped: false }
     }
 
     /// Returns the key of the histogram with these encoded labels, as sent by the target.

@@ -157,8 +157,8 @@ impl<'a> BodyReader<'a> {
         }
         let labels = parser.labels()?;
         let part = if parser.is_beside_native() { None } else { self.part(&labels)? };
-        let series = match part {
-            Some(_) if !self.target.histograms.always_classic => None,
+        let LineSeries { series, is_dropped, .. } = match part {
+            Some(_) if !self.target.histograms.always_classic => LineSeries::default(),
             _ => self.make_handle(labels, key)?,
         };
         let limit = self.target.job.limits.samples;
@@ -168,17 +168,15 @@ impl<'a> BodyReader<'a> {
             return Ok(None);
         }
         self.counts.added += u64::from(series.is_some());
-        Ok(Some(self.known.series.insert(key, LineSeries { series, part })))
+        Ok(Some(self.known.series.insert(key, LineSeries { series, part, is_dropped })))
     }
 
-    /// Makes the handle of a new series from its exposed labels; `None` if metric relabelling drops it.
-    fn make_handle(
-        &mut self,
-        exposed: LabelSetBuilder,
-        key: &[u8],
-    ) -> Result<Option<SeriesHandle>, ScraperError> {
-        let labels = series_labels(exposed, self.target)?;
-        Ok(labels.map(|labels| SeriesHandle::scraped(&labels, key, &mut self.sharing)))
+    /// Makes the handle of a new series from its exposed labels, unless metric relabelling or `norn.dropped_series` drops it.
+    fn make_handle(&mut self, exposed: LabelSetBuilder, key: &[u8]) -> Result<LineSeries, ScraperError> {
+        let Some(labels) = series_labels(exposed, self.target)? else { return Ok(LineSeries::default()) };
+        let is_dropped = self.known.dropped_series.drops(|name| labels.get(name));
+        let series = (!is_dropped).then(|| SeriesHandle::scraped(&labels, key, &mut self.sharing));
+        Ok(LineSeries { series, part: None, is_dropped })
     }
 
     /// Returns which part of a converted histogram a new series is, if any.
@@ -193,8 +191,10 @@ impl<'a> BodyReader<'a> {
         let whole = match self.conversion.present(&key) {
             Some(whole) => whole.clone(),
             None => {
-                let series = self.make_handle(labels, &key)?;
-                Arc::new(ConvertedSeries::new(key, series))
+                let LineSeries { series, is_dropped, .. } = self.make_handle(labels, &key)?;
+                let mut whole = ConvertedSeries::new(key, series);
+                whole.is_dropped = is_dropped;
+                Arc::new(whole)
             }
         };
         Ok(Some(Arc::new(HistogramPart { part, whole })))
@@ -209,7 +209,7 @@ impl<'a> BodyReader<'a> {
         let job = &self.target.job;
         let time_ms = sample.time_ms.filter(|_| job.honor_timestamps);
         let is_timed = time_ms.is_some() && !job.track_timestamps_staleness;
-        let (LineSeries { series, part }, occurrence) = self.known.series.touch(line, is_timed);
+        let (LineSeries { series, part, is_dropped }, occurrence) = self.known.series.touch(line, is_timed);
         // Counted here, since those of a converted histogram pile up before it is pushed.
         if !exemplars.is_empty() && (series.is_some() || part.is_some()) {
             self.take_value_bytes(exemplar_bytes(&exemplars))?;
@@ -224,6 +224,7 @@ impl<'a> BodyReader<'a> {
             }
         }
         self.counts.scraped += 1;
+        self.counts.dropped += u64::from(is_dropped);
         let Some(series) = series else { return Ok(()) };
         self.push(line, occurrence, series, ExposedSample { time_ms, ..sample }, exemplars)
     }
@@ -236,10 +237,13 @@ impl<'a> BodyReader<'a> {
     fn push_converted(&mut self, converted: ConvertedHistogram) -> Result<(), ScraperError> {
         let ConvertedHistogram { whole, histogram, time_ms, start_ms, exemplars } = converted;
         self.counts.scraped += 1;
+        self.counts.dropped += u64::from(whole.is_dropped);
         let Some(series) = whole.series.clone() else { return Ok(()) };
         let line = self.known.series.find(&whole.key).unwrap_or_else(|| {
             self.counts.added += 1;
-            self.known.series.insert(&whole.key, LineSeries { series: Some(series.clone()), part: None })
+            self.known
+                .series
+                .insert(&whole.key, LineSeries { series: Some(series.clone()), ..LineSeries::default() })
         });
         let is_timed = time_ms.is_some() && !self.target.job.track_timestamps_staleness;
         let (_, occurrence) = self.known.series.touch(line, is_timed);

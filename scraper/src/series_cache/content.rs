@@ -14,6 +14,8 @@ pub(crate) struct LineSeries {
     pub(crate) series: Option<SeriesHandle>,
     /// Part of the converted histogram, if any.
     pub(crate) part: Option<Arc<HistogramPart>>,
+    /// Whether it has no series because of `norn.dropped_series`.
+    pub(crate) is_dropped: bool,
 }
 
 pub(super) enum LineContent {
@@ -33,7 +35,7 @@ pub(super) struct OtherLine {
 impl LineContent {
     pub(super) fn new(key: &[u8], meaning: LineSeries) -> Self {
         match meaning {
-            LineSeries { series: Some(series), part: None } if is_same_key(series.key_parts(), key) => {
+            LineSeries { series: Some(series), part: None, .. } if is_same_key(series.key_parts(), key) => {
                 Self::Series(series)
             }
             meaning => Self::Other(Box::new(OtherLine { key: key.into(), meaning })),
@@ -79,7 +81,7 @@ impl LineContent {
     pub(super) fn meaning(&self) -> LineSeries {
         match self {
             Self::Free => LineSeries::default(),
-            Self::Series(series) => LineSeries { series: Some(series.clone()), part: None },
+            Self::Series(series) => LineSeries { series: Some(series.clone()), ..LineSeries::default() },
             Self::Other(other) => other.meaning.clone(),
         }
     }

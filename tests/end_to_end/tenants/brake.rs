@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use super::{TenantClient, configure};
+use crate::dropped_series::until_value;
 use crate::harness::{ApiClient, NornProcess, free_ports, now_ms, series, until};
 
 pub(super) async fn until_blocked(api: &ApiClient, query: &str, reason: &str) {
@@ -52,21 +53,20 @@ async fn a_reload_blocks_queries_and_drops_pushed_metrics() {
     let preview = [("query", r#"avg(junk{__ignore_usage__=""})"#)];
     own.api.data("/api/v1/query", &preview).await.expect("an answer");
     let usage = until("the usage", async || own.api.data("/api/v1/status/usage", &[]).await).await;
-    let proposed = usage["relabelConfig"].as_str().expect("junk is unread");
+    let proposed = &usage["droppedSeries"];
+    assert_eq!(*proposed, json!([{"match": r#"junk{namespace="a"}"#, "reason": "unread"}]));
 
     let blocks = json!([{"pattern": "sum.*", "regex": true, "reason": "too slow"}, {"pattern": "count(junk)", "tenant": "zebra"}]);
     let text = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [rules.yml]\nnorn:\n  access_file: access.yml\n  usage: true\n  \
-         blocked_queries: {blocks}\n  push_relabel_configs:\n  {}\n  - {{action: labelkeep, regex: __name__}}\n",
-        proposed.trim_end().replace('\n', "\n  ")
+         blocked_queries: {blocks}\n  dropped_series: {proposed}\n  push_relabel_configs: [{{action: labelkeep, regex: __name__}}]\n"
     );
     fs::write(dir.path().join("norn.yml"), text).expect("a file");
     assert_eq!(root.api.post("/-/reload", &[]).await, Ok((200, String::new())));
 
     until_blocked(&own.api, "sum(wanted)", "norn.blocked_queries: too slow").await;
     until_blocked(&other.api, "count (junk)", "no reason").await;
-    own.until_values("count(junk)", &[1.0]).await;
-    own.api.instant("count(junk)", None).await.expect("it is blocked for another tenant");
+    until_value(&own.api, "count(junk)", Some(1.0)).await;
     until_counted(&root, "norn_querier_queries_blocked_total 2").await;
     assert_eq!(
         root.api.post("/api/v1/admin/blocked_queries", &[("pattern", "up")]).await.expect("an answer").0,
@@ -75,7 +75,7 @@ async fn a_reload_blocks_queries_and_drops_pushed_metrics() {
 
     write(&own, 2.0).await.expect("dropping is no error");
     write(&other, 4.0).await.expect("an acknowledgement");
-    own.until_values("junk", &[1.0]).await;
+    until_value(&own.api, "junk", Some(1.0)).await;
     own.until_values("wanted{request=''}", &[2.0]).await;
     other.until_values("junk{request=''}", &[4.0]).await;
     until_counted(&root, "norn_push_samples_dropped_total{protocol=\"remote_write_1\"} 1").await;
@@ -83,7 +83,7 @@ async fn a_reload_blocks_queries_and_drops_pushed_metrics() {
     root.until_values("total", &[7.0]).await;
     assert_eq!(own.push("job/batch", "junk 8\nwanted_too 9\n").await, 200);
     own.until_values("wanted_too", &[9.0]).await;
-    own.until_values("junk", &[1.0]).await;
+    until_value(&own.api, "junk", Some(1.0)).await;
     check_merged_series_are_refused(&own, start_ms).await;
 }
 

@@ -34,7 +34,7 @@ groups:
       - {record: failing, expr: 'up * on () up'}
 "#;
 /// Routes that show the marker to who may see it, so that the others' silence means something.
-const SHOWING: [&str; 19] = [
+const SHOWING: [&str; 20] = [
     "/api/v1/alerts",
     "/api/v1/label/{name}/values",
     "/api/v1/labels",
@@ -49,6 +49,7 @@ const SHOWING: [&str; 19] = [
     "/api/v1/status/ha_pairs",
     "/api/v1/status/top_queries",
     "/api/v1/status/usage",
+    "/api/v1/status/usage/check",
     "/api/v1/targets",
     "/api/v1/targets/metadata",
     "/api/v2/alerts",
@@ -87,9 +88,11 @@ async fn leave_marker(other: &TenantClient) -> String {
 async fn call(client: &TenantClient, method: &Method, path: &str, silence: &str) -> (u16, String) {
     let now = now_ms() / 1000;
     let (start, end) = ((now - 60).to_string(), (now + 1).to_string());
+    // No entry of the dropped series may match everything.
+    let selector = if path.ends_with("usage/check") { r#"{__name__=~"[a-z].+"}"# } else { EVERYTHING };
     let parameters = [
         ("query", EVERYTHING),
-        ("match[]", EVERYTHING),
+        ("match[]", selector),
         ("start", &start),
         ("end", &end),
         ("step", "1"),

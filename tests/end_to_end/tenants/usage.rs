@@ -1,12 +1,13 @@
 //! Which metrics nobody reads.
 
+use std::collections::BTreeSet;
 use std::fs;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{TenantClient, configure, start_standalone};
 use crate::clusters::start_global;
-use crate::harness::{free_ports, now_ms, series, until};
+use crate::harness::{NornProcess, free_ports, now_ms, series, until};
 
 const NAMES: [&str; 8] =
     ["alerted", "federated", "global", "listed", "shown", "target_info", "unread", "wild_card"];
@@ -46,7 +47,7 @@ async fn usage_counts_every_way_to_read_and_survives_a_kill() {
         TenantClient::new(&norn.address, &[("authorization", "Bearer token-a"), ("x-dashboard-uid", "d1")]);
     grafana.until_values(r#"info(shown{never="matches"})"#, &[]).await;
     own.until_values(r#"{__name__=~"wild.*"}"#, &[1.0]).await;
-    own.until_values(r#"count({namespace="a"})"#, &[8.0]).await;
+    own.until_values(r#"count({pod="none"})"#, &[]).await;
     assert_eq!(own.api.ask("/federate", &[("match[]", "federated")]).await.expect("an answer").0, 200);
     own.api.data("/api/v1/series", &[("match[]", "listed")]).await.expect("a list");
     let global = start_global(dir.path(), "global", &[("eu", &address)], "").await;
@@ -57,18 +58,16 @@ async fn usage_counts_every_way_to_read_and_survives_a_kill() {
         all,
         "federation of token a",
         all,
-        unread,
+        "list of labels of token a",
         "dashboard d1",
         "dashboard d1",
         unread,
         "query of token a",
     ];
     let report = until_readers(&own, expected).await;
-    assert_eq!((&report["series"], &report["unreadSeries"]), (&8.into(), &2.into()));
-    assert_eq!(report["selectors"][0]["selector"], r#"{namespace="a"}"#);
-    let rule =
-        "- action: drop\n  source_labels: [\"namespace\", __name__]\n  regex: \"(a);(listed|unread)\"\n";
-    assert_eq!(report["relabelConfig"], rule);
+    assert_eq!((&report["series"], &report["unreadSeries"]), (&8.into(), &1.into()));
+    assert_eq!(report["selectors"][0]["selector"], r#"{pod="none", namespace="a"}"#);
+    assert_eq!(report["droppedSeries"], json!([{"match": r#"unread{namespace="a"}"#, "reason": "unread"}]));
     until_readers(&other, [all, unread, all, unread, unread, unread, unread, unread]).await;
 
     norn.kill();
@@ -77,8 +76,13 @@ async fn usage_counts_every_way_to_read_and_survives_a_kill() {
     let [own, _, root] = TenantClient::all(&norn.address);
     assert_eq!(until_readers(&own, expected).await["since"], report["since"]);
     let mut expected = expected;
-    (expected[0], expected[2]) = ("rule", "querier of another cluster");
+    (expected[0], expected[2]) = (unread, "querier of another cluster");
     until_readers(&root, expected).await;
+
+    // A selector without a name may have been after any of its metrics.
+    own.until_values(r#"count({namespace="a"})"#, &[8.0]).await;
+    (expected[0], expected[6]) = ("unknown", "unknown");
+    assert_eq!(until_readers(&root, expected).await["droppedSeries"], json!([]));
 }
 
 #[tokio::test]
@@ -127,4 +131,43 @@ async fn usage_counts_the_reads_of_shared_series_for_their_owner() {
     // This tenant shares nothing, so the reads of others do not count for it.
     let expected = NAMES.map(|name| if name == "shown" { "query of token zebra" } else { "unread" });
     until_readers(&other, expected).await;
+}
+
+#[tokio::test]
+async fn a_tenant_sees_only_its_own_cost_and_the_reasons_for_its_own_series() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let port = free_ports(1);
+    let job = json!({"job_name": "norn", "authorization": {"credentials": "token-root"}, "static_configs": [{"targets": [format!("127.0.0.1:{port}")]}]});
+    let entry =
+        json!({"match": r#"shown{namespace="zebra"}"#, "reason": "zebra is too costly", "preview": true});
+    configure(dir.path(), &format!("scrape_configs: [{job}]"), &format!("dropped_series: [{entry}]"), "");
+    let norn = NornProcess::standalone(dir.path(), port, &super::FLAGS).await;
+    let [own, other, root] = TenantClient::all(&norn.address);
+    for client in [&own, &other] {
+        until("an acknowledgement", async || {
+            client.writer.write(&[series("shown", &[], vec![(now_ms(), 1.0)])]).await
+        })
+        .await;
+    }
+    let list_teams = async |client: &TenantClient| {
+        let now = (now_ms() / 1000 + 1).to_string();
+        let found = client
+            .api
+            .data("/api/v1/status/usage/teams", &[("start", &now), ("end", &now), ("step", "1")])
+            .await?;
+        let teams =
+            found["result"].as_array().into_iter().flatten().filter_map(|one| one["metric"]["team"].as_str());
+        Ok::<_, String>(BTreeSet::from_iter(teams.map(str::to_owned)))
+    };
+    until("both teams", async || {
+        list_teams(&root)
+            .await
+            .and_then(|teams| if teams.len() == 2 { Ok(()) } else { Err(format!("{teams:?}")) })
+    })
+    .await;
+    assert_eq!(list_teams(&own).await, Ok(["a".to_owned()].into()));
+    for (client, is_warned) in [(&own, false), (&other, true)] {
+        let (_, text) = client.api.ask("/api/v1/query", &[("query", "shown")]).await.expect("an answer");
+        assert_eq!(text.contains("too costly"), is_warned, "{text}");
+    }
 }

@@ -6,10 +6,11 @@ import { useQuery } from '@tanstack/react-query';
 import { useState } from 'react';
 import { Link, useSearchParams } from 'react-router';
 
-import { ask, type Count, type TsdbStatus, useApi, type VectorSample } from '../api';
+import { ask, type Count, type TsdbStatus, useApi } from '../api';
 import { useOneCluster } from '../clusters/known';
 import { bytes, count, labelName, quoted, time } from '../format';
 import { Answered, Bar, Card, type Column, DataTable, Empty, Page, Stats } from '../parts';
+import { type Compared, countBy, growth, inspect } from '../usage/growth';
 
 const LIMITS = ['20', '100', '1000'];
 /** Since when growth is measured: to count what was reads a chunk of each series. */
@@ -25,11 +26,6 @@ const COMPARED_MAX = 1_000_000;
 const LABELS_MAX = 30;
 /** How many values of a label are listed. */
 const VALUES_MAX = 100;
-
-/** What there is of something now, and what there was; `before` is missing where nothing at all is known of that time. */
-interface Grown extends Count {
-  before: number | undefined;
-}
 
 export default function CardinalityPage() {
   const [params, setParams] = useSearchParams();
@@ -86,41 +82,6 @@ function Heads({ of }: { of: TsdbStatus['headStats'] }) {
   );
 }
 
-/** What series are counted of. */
-interface Compared {
-  /** Since when growth is measured; empty for not at all. */
-  since: string;
-  /** The cluster whose heads are shown, where there are several. */
-  clusters: string | undefined;
-}
-
-/** Asks how many series there are by a label, now and before; what is gone by now counts 0. */
-async function countBy(label: string, selector: string, { since, clusters }: Compared, signal: AbortSignal) {
-  const counted = async (offset: string) => {
-    const query = `count by (${labelName(label)}) (${selector}${offset})`;
-    const answer = await ask<{ result: VectorSample[] }>('query', { query, clusters, count_usage: 'false' }, { signal, method: 'POST' });
-    return new Map(answer.data.result.map((one) => [one.metric[label] ?? '', Number(one.value?.[1])]));
-  };
-  const [now, then] = await Promise.all([counted(''), since ? counted(` offset ${since}`) : new Map<string, number>()]);
-  const names = [...new Set([...now.keys(), ...then.keys()])];
-  return names.map((name): Grown => ({ name, value: now.get(name) ?? 0, before: then.size ? (then.get(name) ?? 0) : undefined }));
-}
-
-function growth<T extends { before?: number | undefined; now?: number | undefined }>(): Column<T> {
-  const change = ({ now, before }: T) => (now === undefined || before === undefined ? undefined : now - before);
-  return {
-    title: 'Growth',
-    isNumber: true,
-    sort: (one) => change(one) ?? -Infinity,
-    cell: (one) => {
-      const more = change(one);
-      if (more === undefined) return '–';
-      const percent = one.before && more ? ` (${more > 0 ? '+' : '−'}${((100 * Math.abs(more)) / one.before).toFixed(1)} %)` : '';
-      return more === 0 ? '0' : `${more > 0 ? '+' : '−'}${count(Math.abs(more))}${percent}`;
-    },
-  };
-}
-
 function share(total: number | null, max: number): Column<Count> {
   return {
     title: total === null ? 'Relative to the largest' : 'Share of all series',
@@ -150,7 +111,7 @@ function Metrics(props: { of: Count[]; total: number; compared: Compared; onChoo
     queryKey: ['series of metrics', names, compared],
     queryFn: async ({ signal }) => {
       const pattern = names.map((name) => name.replace(/[^\w:]/g, '\\$&')).join('|');
-      const counts = await countBy('__name__', `{__name__=~${quoted(pattern)}}`, compared, signal);
+      const counts = await countBy('__name__', inspect(`__name__=~${quoted(pattern)}`), compared, signal);
       return new Map(counts.map((one) => [one.name, one]));
     },
     enabled: names.length > 0 && compared.since !== '',
@@ -205,7 +166,7 @@ function Close({ onClose, children }: { onClose: () => void; children?: React.Re
 /** The labels of one metric by how many values they have: what to drop or aggregate away. */
 function Labels(props: { metric: string; compared: Compared; onChoose: (name: string) => void; onClose: () => void }) {
   const { metric, compared, onChoose, onClose } = props;
-  const selector = `{__name__=${quoted(metric)}}`;
+  const selector = inspect(`__name__=${quoted(metric)}`);
   const labels = useQuery({
     queryKey: ['labels of', metric, compared],
     queryFn: async ({ signal }) => {
@@ -256,12 +217,12 @@ function Values({ metric, label, compared, onClose }: { metric: string; label: s
   const values = useQuery({
     queryKey: ['values of', metric, label, compared],
     queryFn: async ({ signal }) => {
-      const counts = await countBy(label, `{__name__=${quoted(metric)}}`, compared, signal);
+      const counts = await countBy(label, inspect(`__name__=${quoted(metric)}`), compared, signal);
       counts.sort((a, b) => b.value - a.value || a.name.localeCompare(b.name));
       return { data: counts, warnings: [] };
     },
   });
-  const series = (value: string) => `{__name__=${quoted(metric)}, ${labelName(label)}=${quoted(value)}}`;
+  const series = (value: string) => inspect(`__name__=${quoted(metric)}, ${labelName(label)}=${quoted(value)}`);
   return (
     <Card title={`Values of ${label}`} aside={<Close onClose={onClose} />}>
       <Answered of={values}>

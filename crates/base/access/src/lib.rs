@@ -27,7 +27,7 @@ pub use file::{AccessFileError, AccessPolicy};
 pub use grants::Right;
 pub use named_tenants::list_named_tenants;
 pub use refusal::AccessRefusal;
-pub use tenants::{FollowedTenants, NamespaceOwner, PLATFORM_VALUE, Tenants};
+pub use tenants::{FollowedTenants, NamespaceOwner, PLATFORM_VALUE, Tenants, choose_team_label};
 
 /// One tenant may fill one in this many entries of a table that all share, such as that of silences.
 pub const TABLE_SHARE: usize = 10;

@@ -164,6 +164,15 @@ impl Tenants {
     }
 }
 
+/// Returns the label whose values are the teams of usage: that of `norn.limits` unless it is empty, else the tenants', else `namespace`.
+pub fn choose_team_label(limited_label: &str, tenants: &crate::FollowedTenants) -> String {
+    match tenants {
+        _ if !limited_label.is_empty() => limited_label.to_owned(),
+        Some(tenants) => tenants.borrow().label.clone(),
+        None => NAMESPACE_LABEL.to_owned(),
+    }
+}
+
 /// Returns whether a text can name a tenant: in a header, a label and a log line as it is. The characters are Mimir's.
 pub(crate) fn is_tenant_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len())

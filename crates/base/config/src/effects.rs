@@ -110,17 +110,19 @@ pub const SETTING_EFFECTS: &[(&str, SettingEffect)] = &[
     ("norn.access_file", Restart),
     ("norn.usage", Restart),
     ("norn.blocked_queries", Reload),
+    ("norn.dropped_series", Reload),
     ("norn.push_relabel_configs", Reload),
 ];
 
 /// Keys that count in either of two files. `norn cluster` passes the last one on as a flag.
-const IN_EITHER_FILE: [&str; 8] = [
+const IN_EITHER_FILE: [&str; 9] = [
     "norn.limits",
     "norn.ha_pairs",
     "norn.rules",
     "norn.access_file",
     "norn.usage",
     "norn.blocked_queries",
+    "norn.dropped_series",
     "norn.push_relabel_configs",
     "norn.alertmanager.config_file",
 ];
@@ -150,7 +152,8 @@ impl<D> Config<D> {
         self.norn.access_file = own.access_file.or(self.norn.access_file.take());
         self.norn.blocked_queries = own.blocked_queries.or(self.norn.blocked_queries.take());
         self.norn.push_relabel = own.push_relabel.or(self.norn.push_relabel.take());
-        self.norn.counts_usage |= own.counts_usage;
+        self.norn.usage = own.usage.or(self.norn.usage);
+        self.norn.dropped_series = own.dropped_series.or(self.norn.dropped_series.take());
         if node.redacted.file.at("norn.global").is_none() {
             self.norn.global = own.global;
         }

@@ -2,6 +2,7 @@
 
 mod blocked_queries;
 mod cluster;
+mod dropped_series;
 mod global;
 mod ha_pairs;
 mod retention_rules;
@@ -25,6 +26,7 @@ use crate::scrape_types::NameValidation;
 use crate::section;
 pub use blocked_queries::BlockedQuery;
 pub use cluster::{ClusterConfig, ClusterTlsConfig, IngesterConfig};
+pub use dropped_series::{DROPPED_SERIES_MAX, DroppedSeries};
 pub use global::{ClusterAddress, GlobalConfig, RemoteCluster, ThanosDedup, ThanosSource, parse_clusters};
 pub use ha_pairs::{HaPairLabels, PAIR_LABELS_MAX};
 pub use retention_rules::RetentionRuleConfig;
@@ -59,6 +61,7 @@ section! {
         access_file: SpannedText,
         usage: bool,
         blocked_queries: Vec<Option<blocked_queries::BlockedQueryKeys>>,
+        dropped_series: Vec<Option<dropped_series::DroppedSeriesKeys>>,
         push_relabel_configs: Vec<Option<crate::raw::Relabel>>,
     }
 }
@@ -158,12 +161,21 @@ pub struct NornConfig {
     pub rules: RuleReads,
     /// The file with tenants and grants; without it everybody may do everything.
     pub access_file: Option<PathBuf>,
-    /// Whether queriers note which metrics are read.
-    pub counts_usage: bool,
+    /// See [`NornConfig::counts_usage`]; `None` if the key is not set.
+    pub usage: Option<bool>,
+    /// The series that scrapes and pushes leave out.
+    pub dropped_series: Option<Vec<DroppedSeries>>,
     /// Queries that are refused.
     pub blocked_queries: Option<Vec<BlockedQuery>>,
     /// Applied to pushed series.
     pub push_relabel: Option<Vec<RelabelRule>>,
+}
+
+impl NornConfig {
+    /// Returns whether queriers note which metrics are read.
+    pub fn counts_usage(&self) -> bool {
+        self.usage.unwrap_or(true)
+    }
 }
 
 /// Limits on the number of series; 0 means unlimited.
@@ -291,7 +303,10 @@ pub(crate) fn build(
         push_relabel: raw.push_relabel_configs.map(|raw| {
             relabel::build_all(Some(raw), NameValidation::Utf8, &key_path.key("push_relabel_configs"), errors)
         }),
-        counts_usage: raw.usage.unwrap_or_default(),
+        usage: raw.usage,
+        dropped_series: raw
+            .dropped_series
+            .map(|raw| dropped_series::build(raw, &key_path.key("dropped_series"), errors)),
         access_file: protecting_file(raw.access_file, &key_path.key("access_file"), base_dir, errors),
         alertmanager_file: text(alertmanager.config_file).map(|path| base_dir.join(path)),
         cluster: cluster::build(raw.cluster.unwrap_or_default(), &key_path.key("cluster"), base_dir, errors),

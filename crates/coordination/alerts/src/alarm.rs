@@ -14,6 +14,7 @@ pub enum Alarm {
     ControlGroupUnavailable,
     RulesNotEvaluated,
     RulesFailing,
+    RuleInputDropped,
     NotificationsFailing,
     TargetsNotScraped,
     SamplesDropped,
@@ -31,10 +32,11 @@ pub enum Alarm {
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::ControlGroupUnavailable,
         Self::RulesNotEvaluated,
         Self::RulesFailing,
+        Self::RuleInputDropped,
         Self::NotificationsFailing,
         Self::TargetsNotScraped,
         Self::SamplesDropped,
@@ -58,6 +60,7 @@ impl Alarm {
             Self::ControlGroupUnavailable => "NornControlGroupUnavailable",
             Self::RulesNotEvaluated => "NornRulesNotEvaluated",
             Self::RulesFailing => "NornRulesFailing",
+            Self::RuleInputDropped => "NornRuleInputDropped",
             Self::NotificationsFailing => "NornNotificationsFailing",
             Self::TargetsNotScraped => "NornTargetsNotScraped",
             Self::SamplesDropped => "NornSamplesDropped",
@@ -77,6 +80,7 @@ impl Alarm {
     fn severity(self) -> &'static str {
         match self {
             Self::SamplesDropped
+            | Self::RuleInputDropped
             | Self::ClusterUnreachable
             | Self::ConfigurationRejected
             | Self::RemoteWriteBehind
@@ -96,6 +100,9 @@ impl Alarm {
             }
             Self::RulesFailing => {
                 "Some rules fail, so they record nothing, and their alerts cannot fire or resolve."
+            }
+            Self::RuleInputDropped => {
+                "An alerting rule needs series that norn.dropped_series lists. Without them its alerts cannot fire."
             }
             Self::NotificationsFailing => "Some notifications are not delivered.",
             Self::TargetsNotScraped => "Some targets are not scraped, so rules see no new samples of them.",

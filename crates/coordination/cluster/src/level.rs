@@ -44,6 +44,8 @@ impl ClusterLevel {
     pub const SOLE_TENANT: Self = Self(11);
     /// Since this level the alert state has the clusters that an alert came from, and since when recording rules fail.
     pub const ALERT_ORIGINS: Self = Self(11);
+    /// Since this level the usage state has several readers of each metric.
+    pub const SEVERAL_READERS: Self = Self(11);
 }
 
 /// Levels that change the effect of a command. They stay for good, since old logs must replay into the same state.

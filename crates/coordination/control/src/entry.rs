@@ -87,6 +87,7 @@ impl<'a> ControlEntry<'a> {
             Self::Alertmanager(AlertmanagerCommand::PutSilenceEvicting { .. }) => {
                 ClusterLevel::SILENCE_EVICTION
             }
+            Self::Usage(notes) if notes.keeps_readers => ClusterLevel::SEVERAL_READERS,
             Self::Alerts(command) if command.has_origins_or_failures() => ClusterLevel::ALERT_ORIGINS,
             Self::Alerts(
                 AlertCommand::Take { .. }
@@ -144,7 +145,8 @@ mod tests {
         let clean = ControlCommand::CleanDeletes { at_ms: TimestampMs(1) };
         let right = GroupRight { group: "g".to_owned(), epoch: Epoch(2) };
         let part = RestorePart { offset: 1, length: 3, hash: 7, bytes: b"ab" };
-        let notes = UsageNotes { at_ms: TimestampMs(1), reads: Vec::new(), has_lost: false };
+        let notes =
+            UsageNotes { at_ms: TimestampMs(1), reads: Vec::new(), has_lost: false, keeps_readers: false };
         let silence = b"\x81\x09\x02\x000123456789abcdef\x01\x01\x02\x01a\x01b\x02\x04\x01x\x01y\0";
         let evicting = AlertmanagerCommand::decode(silence).expect("a command");
         for (entry, level, golden) in [

@@ -321,7 +321,12 @@ mod tests {
         let mut machine = machine(ClusterLevel::NEWEST);
         with_holder(&mut machine);
         let before = freeze(&mut machine);
-        let notes = usage::UsageNotes { at_ms: TimestampMs(7), reads: Vec::new(), has_lost: false };
+        let notes = usage::UsageNotes {
+            at_ms: TimestampMs(7),
+            reads: Vec::new(),
+            has_lost: false,
+            keeps_readers: false,
+        };
         machine.apply(9, &ControlEntry::Usage(notes).encode()).expect("this release knows it");
         let frozen = freeze(&mut machine);
         assert_eq!(

@@ -1,15 +1,15 @@
 //! Which metrics were read, by whom and when. The bytes are in `docs/formats/usage.md`.
 //!
-//! 1. A querier notes every selector in its [`UsageLog`], once a day for each tenant.
+//! 1. A querier notes every selector in its [`UsageLog`], once a day for each reader.
 //! 2. It hands the new ones to the control group as [`UsageNotes`], which applies them to the [`UsageState`].
-//! 3. [`LastReads`] tells from the state when a metric was last read. Where a read may have been lost, it says so.
+//! 3. [`LastReads`] tells from the state who has read a metric, and when. Where a read may have been lost, it says so.
 
 mod last_reads;
 mod log;
 mod state;
 mod subject;
 
-pub use last_reads::{LastReads, MetricUse};
+pub use last_reads::{LastReads, Reading};
 pub use log::UsageLog;
 pub use state::{LastRead, NotedRead, UsageNotes, UsageState};
 pub use subject::ReadSubject;

@@ -12,14 +12,14 @@ use crate::{DAY_MS, ENTRIES_MAX, NotedRead, ReadSubject, UsageNotes, cut};
 /// The maximum size of one entry of the control group's log.
 const NOTES_BYTES_MAX: usize = 128 << 10;
 
-/// Collects reads. Each tenant's read of a metric is passed on once a day.
+/// Collects reads. Each reader's read of a metric is passed on once a day.
 #[derive(Default)]
 pub struct UsageLog(Mutex<LogState>);
 
 #[derive(Default)]
 struct LogState {
     day: i64,
-    /// Hashes of the tenants and subjects that were noted on `day`.
+    /// Hashes of the tenants, subjects and readers that were noted on `day`.
     seen: HashSet<u64>,
     waiting: Vec<NotedRead>,
     has_lost: bool,
@@ -28,8 +28,8 @@ struct LogState {
 }
 
 impl UsageLog {
-    /// Notes that a tenant reads a selector. `reader` is called only for the day's first read.
-    pub fn note(&self, now_ms: TimestampMs, tenant: &str, selector: &[Matcher], reader: impl Fn() -> String) {
+    /// Notes that a tenant reads a selector.
+    pub fn note(&self, now_ms: TimestampMs, tenant: &str, selector: &[Matcher], reader: &str) {
         let subjects = ReadSubject::from_selector(selector);
         let day = now_ms.0.div_euclid(DAY_MS);
         let mut state = self.0.lock();
@@ -39,11 +39,11 @@ impl UsageLog {
         }
         for subject in subjects {
             let mut hasher = Xxh3Default::new();
-            (tenant, &subject).hash(&mut hasher);
+            (tenant, &subject, reader).hash(&mut hasher);
             if state.waiting.len() >= ENTRIES_MAX {
                 state.has_lost = true;
             } else if state.seen.insert(hasher.finish()) {
-                let reader = cut(&reader()).to_owned();
+                let reader = cut(reader).to_owned();
                 state.waiting.push(NotedRead { tenant: cut(tenant).to_owned(), subject, reader });
             }
         }
@@ -60,7 +60,12 @@ impl UsageLog {
             bytes <= NOTES_BYTES_MAX
         };
         let reads = state.waiting.iter().take_while(fits).cloned();
-        is_due.then(|| UsageNotes { at_ms: now_ms, reads: reads.collect(), has_lost: state.has_lost })
+        is_due.then(|| UsageNotes {
+            at_ms: now_ms,
+            reads: reads.collect(),
+            has_lost: state.has_lost,
+            keeps_readers: false,
+        })
     }
 
     /// Forgets what [`UsageLog::next`] last returned, now that the control group has it.
@@ -77,7 +82,7 @@ mod tests {
     use super::*;
 
     fn note(log: &UsageLog, day: i64, tenant: &str, name: &str) {
-        log.note(TimestampMs(day * DAY_MS), tenant, &[Matcher::equal("__name__", name)], || "rule".into());
+        log.note(TimestampMs(day * DAY_MS), tenant, &[Matcher::equal("__name__", name)], "rule");
     }
 
     fn pass_on(log: &UsageLog, day: i64) -> Option<usize> {

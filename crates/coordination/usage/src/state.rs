@@ -1,6 +1,6 @@
 //! The replicated state: for each tenant and subject, the last read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{KnownFields, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,8 @@ use crate::{ALL_TENANTS, DAY_MS, ENTRIES_MAX, ReadSubject};
 const KEPT_MS: i64 = 400 * DAY_MS;
 /// The maximum number of entries of one tenant.
 const TENANT_ENTRIES_MAX: usize = ENTRIES_MAX / 10;
+/// How many readers of a subject are kept besides the last one. All subjects together have at most [`ENTRIES_MAX`] of them.
+const EARLIER_READERS_MAX: usize = 50;
 /// Queriers report daily. After a longer silence nobody was counting, so counting starts again.
 const SILENCE_MS_MAX: i64 = 2 * DAY_MS;
 
@@ -42,15 +44,39 @@ pub struct UsageNotes {
     pub reads: Vec<NotedRead>,
     /// Whether the querier saw reads that it had no room for.
     pub has_lost: bool,
+    /// Whether a read leaves the subject's other readers in the state. The leader sets it from the cluster's level.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_readers: bool,
 }
 
-/// The last read of a subject. Later reads on the same day are not noted.
+/// The last read of a subject. A reader's later reads on the same day are not noted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastRead {
     /// When the control group heard of it, by its leader's clock.
     pub at_ms: TimestampMs,
     /// Who read it, for people.
     pub reader: String,
+    /// The other readers, each with the time of its last read, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<(TimestampMs, String)>,
+    /// The time of the newest read whose reader was left out for lack of room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unnamed_ms: Option<TimestampMs>,
+}
+
+impl LastRead {
+    /// Takes over the other readers from the read before it. `room` is how many more of them the state may have.
+    fn follow(&mut self, before: Self, room: &mut usize) {
+        *room += before.earlier.len();
+        self.unnamed_ms = before.unnamed_ms;
+        self.earlier = before.earlier;
+        self.earlier.push((before.at_ms, before.reader));
+        self.earlier.retain(|(_, reader)| *reader != self.reader);
+        if self.earlier.len() > EARLIER_READERS_MAX.min(*room) {
+            self.unnamed_ms = Some(self.earlier.remove(0).0);
+        }
+        *room -= self.earlier.len();
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,10 +120,20 @@ impl UsageState {
         self.counted_ms.map(|(since_ms, _)| since_ms)
     }
 
+    /// Returns the selectors without a metric name that were read from a time on, each once.
+    pub fn list_selectors(&self, from_ms: TimestampMs) -> BTreeSet<String> {
+        let reads = self.tenants.values().flat_map(|tenant| &tenant.reads);
+        let selectors = reads
+            .filter(|(subject, read)| matches!(subject, ReadSubject::Selector(_)) && read.at_ms >= from_ms);
+        selectors.map(|(subject, _)| subject.text().to_owned()).collect()
+    }
+
     /// Adds reads, and returns how many found no room.
     pub fn apply(&mut self, notes: UsageNotes) -> usize {
         let at_ms = self.advance(notes.at_ms);
         let mut entries: usize = self.tenants.values().map(|tenant| tenant.reads.len()).sum();
+        let all_reads = self.tenants.values().flat_map(|tenant| tenant.reads.values());
+        let mut readers_room = ENTRIES_MAX.saturating_sub(all_reads.map(|read| read.earlier.len()).sum());
         let mut is_incomplete = notes.has_lost;
         let mut lost = 0;
         for NotedRead { tenant, subject, reader } in notes.reads {
@@ -115,7 +151,11 @@ impl UsageState {
                 continue;
             }
             entries += usize::from(is_new);
-            known.reads.insert(subject, LastRead { at_ms, reader });
+            let mut read = LastRead { at_ms, reader, earlier: Vec::new(), unnamed_ms: None };
+            if let Some(before) = known.reads.remove(&subject).filter(|_| notes.keeps_readers) {
+                read.follow(before, &mut readers_room);
+            }
+            known.reads.insert(subject, read);
         }
         if is_incomplete {
             self.tenants.entry(ALL_TENANTS.to_owned()).or_default().lost_ms = Some(at_ms);
@@ -134,6 +174,10 @@ impl UsageState {
         if now_ms.0.div_euclid(DAY_MS) != last_ms.0.div_euclid(DAY_MS) {
             self.tenants.retain(|_, tenant| {
                 tenant.reads.retain(|_, read| read.at_ms >= oldest_ms);
+                for read in tenant.reads.values_mut() {
+                    read.earlier.retain(|(at_ms, _)| *at_ms >= oldest_ms);
+                    read.unnamed_ms.take_if(|at_ms| *at_ms < oldest_ms);
+                }
                 tenant.lost_ms = tenant.lost_ms.filter(|lost_ms| *lost_ms >= since_ms);
                 !tenant.reads.is_empty() || tenant.lost_ms.is_some()
             });
@@ -188,7 +232,8 @@ pub(crate) mod tests {
             subject: ReadSubject::Name("up".to_owned()),
             reader: "b".to_owned(),
         };
-        let notes = UsageNotes { at_ms: TimestampMs(1), reads: vec![read], has_lost: false };
+        let notes =
+            UsageNotes { at_ms: TimestampMs(1), reads: vec![read], has_lost: false, keeps_readers: true };
         let text = String::from_utf8(notes.encode()).expect("JSON");
         assert_eq!(UsageNotes::decode(text.as_bytes()).expect("known"), notes);
         for key in [r#""at_ms""#, r#""reader""#] {
@@ -207,6 +252,7 @@ pub(crate) mod tests {
             at_ms: TimestampMs(day * DAY_MS),
             reads: subjects.into_iter().map(read).collect(),
             has_lost: false,
+            keeps_readers: false,
         }
     }
 
@@ -223,6 +269,37 @@ pub(crate) mod tests {
         state.apply(UsageNotes::decode(command).expect("golden"));
         assert_eq!(state.encode(), stored);
         assert_eq!(UsageState::decode(stored).expect("golden"), state);
+    }
+
+    fn read_by(day: i64, reader: &str) -> UsageNotes {
+        let mut notes = UsageNotes { keeps_readers: true, ..notes(day, "a", names(1)) };
+        reader.clone_into(&mut notes.reads[0].reader);
+        notes
+    }
+
+    #[test]
+    fn several_readers_have_their_golden_bytes() {
+        let command = br#"{"at_ms":86400000,"reads":[{"tenant":"a","subject":{"name":"0"},"reader":"rule"}],"has_lost":false,"keeps_readers":true}"#;
+        let stored = br#"{"counted_ms":[0,86400000],"tenants":{"a":{"reads":[[{"name":"0"},{"at_ms":86400000,"reader":"rule","earlier":[[0,"dashboard d"]]}]],"lost_ms":null}}}"#;
+        assert_eq!(read_by(1, "rule").encode(), command);
+        let mut state = UsageState::default();
+        for notes in
+            [read_by(0, "rule"), read_by(0, "dashboard d"), UsageNotes::decode(command).expect("golden")]
+        {
+            state.apply(notes);
+        }
+        assert_eq!(state.encode(), stored);
+        assert_eq!(UsageState::decode(stored).expect("golden"), state);
+    }
+
+    #[test]
+    fn the_oldest_readers_give_way_and_leave_their_time() {
+        let mut state = UsageState::default();
+        for day in 0..=EARLIER_READERS_MAX as i64 + 2 {
+            state.apply(read_by(day, &day.to_string()));
+        }
+        let read = state.tenants["a"].reads.values().next().expect("one subject");
+        assert_eq!((read.earlier.len(), read.unnamed_ms), (EARLIER_READERS_MAX, Some(TimestampMs(DAY_MS))));
     }
 
     #[test]

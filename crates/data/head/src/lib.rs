@@ -44,6 +44,7 @@ pub use limits::HeadLimits;
 pub use limits::census::MetricGrowth;
 pub use limits::makeup::SeriesBreakdown;
 pub use read::RESULTS_MAX;
+pub use read::activity::ValueActivity;
 pub use read::matched::DeletedRanges;
 pub use read::sample_times::{SampleTimes, TimesFilter};
 pub use read::selection::{HeadSelection, HeadSeries};

@@ -5,6 +5,7 @@
 //! - `series_list`, `sample_times` and `cardinality` describe series without returning their samples.
 //! - `window` reads the samples of a block, and `matched` those that a delete is about to mask.
 
+pub(crate) mod activity;
 pub(crate) mod cardinality;
 pub(crate) mod label_table;
 pub(crate) mod look;

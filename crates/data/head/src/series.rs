@@ -128,6 +128,21 @@ impl MemSeries {
         self.open.last_ms()
     }
 
+    /// Returns whether the newest sample is from a time or later, and is no staleness marker.
+    pub(crate) fn is_live_since(&self, since_ms: TimestampMs) -> bool {
+        self.newest_ms() >= Some(since_ms) && self.open.last_value().is_some_and(|value| !value.is_stale())
+    }
+
+    /// Returns the mean time between the samples of the open chunk, or between all if that has only one; `None` for a lone sample.
+    pub(crate) fn recent_interval_ms(&self) -> Option<f64> {
+        let (first_ms, samples) = match self.open.len() {
+            0 | 1 => (self.first_ms()?, self.samples()),
+            samples => (self.open.first_ms()?, samples as u64),
+        };
+        let span_ms = self.newest_ms()?.ms_since(first_ms);
+        (samples > 1).then(|| span_ms as f64 / (samples - 1) as f64)
+    }
+
     /// Returns the oldest sample's time.
     pub(crate) fn first_ms(&self) -> Option<TimestampMs> {
         let in_order = self.sealed.first_ms().or(self.open.first_ms())?;

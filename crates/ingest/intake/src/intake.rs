@@ -2,13 +2,14 @@
 //!
 //! A handler reads a body, acquires a slot, decodes the body, and gives the samples to [`Intake::push`], which:
 //! 1. removes the series that the caller's tenant may not write (`ownership`);
-//! 2. relabels the rest (`relabeling`);
+//! 2. relabels the rest (`relabeling`), and removes those of `norn.dropped_series` (`dropping`);
 //! 3. marks the samples of the standby of an HA pair (`pairs`);
 //! 4. checks the tenant's rate, and appends what is left.
 //!
 //! Nothing is buffered or retried here. The sender waits until the shards have committed its samples, and the `outcome` tells it
 //! whether they are stored, refused for good, or to be sent again. Until then, the sender has the only safe copy.
 
+mod dropping;
 mod merges;
 mod outcome;
 mod ownership;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 
 use access::{Caller, FollowedTenants};
 use config::RelabelRule;
+use drops::DropList;
 use model::{ErrorKind, ErrorReason, MetricMetadata, TimestampMs};
 use parking_lot::Mutex;
 use storage::{AppendOutcome, Appender, SeriesWrite, StorageError, WriteRequest};
@@ -87,6 +89,7 @@ pub struct Intake {
     slots: Semaphore,
     stored_metadata: StoredMetadata,
     relabel_rules: Mutex<Arc<[RelabelRule]>>,
+    dropped_series: Mutex<Arc<DropList>>,
     sources: Arc<Mutex<SeriesSources>>,
     tenants: FollowedTenants,
 }
@@ -107,6 +110,7 @@ impl Intake {
             slots,
             stored_metadata: StoredMetadata::default(),
             relabel_rules: Mutex::default(),
+            dropped_series: Mutex::default(),
             sources: Arc::default(),
             tenants,
         })
@@ -120,6 +124,11 @@ impl Intake {
         }
         *current = rules.into();
         *self.sources.lock() = SeriesSources::default();
+    }
+
+    /// Replaces the list of the series that are left out.
+    pub fn set_dropped_series(&self, list: Arc<DropList>) {
+        *self.dropped_series.lock() = list;
     }
 
     /// Waits until one more request may be decoded.
@@ -169,7 +178,9 @@ impl Intake {
         mut left_out: Vec<PushRefusal>,
     ) -> Result<PushOutcome, StorageError> {
         // Before the election, so that the series of both replicas of a pair stay the same as the stored ones.
-        let relabel_drops = self.relabel(&mut request.series, &mut left_out).await?;
+        let mut dropped = self.relabel(&mut request.series, &mut left_out).await?;
+        let list = Arc::clone(&self.dropped_series.lock());
+        dropping::remove_listed(&list, &mut request.series, &mut dropped);
         let ha_drops = match protocol {
             // Groups are sampled by one ingester, whatever labels they have.
             Protocol::Pushgateway => DroppedSeries::default(),
@@ -193,12 +204,12 @@ impl Intake {
             outcome.verdict = PushVerdict::PassedOver(text);
         }
         // These dropped samples count as written: they are no loss, and a sender treats a count of zero as a failure.
-        for points in [&ha_drops.standby, &relabel_drops] {
+        for points in [&ha_drops.standby, &dropped] {
             outcome.samples += points.samples;
             outcome.histograms += points.histograms;
             outcome.exemplars += points.exemplars;
         }
-        outcome.dropped = relabel_drops.samples + relabel_drops.histograms;
+        outcome.dropped = dropped.samples + dropped.histograms;
         outcome.refusals.extend(ha_drops.refusals.into_iter().chain(left_out));
         // A loss outweighs any other verdict, since the sender must hear of it.
         if let Some(message) = refusals::message(&outcome.refusals) {

@@ -67,7 +67,8 @@ pub(crate) fn run(flags: &ClusterFlags) -> Result<(), FatalError> {
             ha_pairs: None,
             rules: Default::default(),
             access_file: None,
-            counts_usage: false,
+            usage: None,
+            dropped_series: None,
             blocked_queries: None,
             push_relabel: None,
             global: Default::default(),
@@ -75,7 +76,7 @@ pub(crate) fn run(flags: &ClusterFlags) -> Result<(), FatalError> {
         };
         if tls.is_some() || rest != NornConfig::default() {
             warn!(
-                "norn cluster ignores keys of the section norn in {}: it reads only global, limits, ha_pairs, rules, access_file, usage, blocked_queries, push_relabel_configs, cluster.key_file and the Alertmanager's file",
+                "norn cluster ignores keys of the section norn in {}: it reads only global, limits, ha_pairs, rules, access_file, usage, blocked_queries, dropped_series, push_relabel_configs, cluster.key_file and the Alertmanager's file",
                 file.display()
             );
         }

@@ -301,6 +301,9 @@ impl ConfigReloader {
         {
             return self.failed(anyhow!(error).context("remote_write"));
         }
+        if let Err(error) = self.roles.set_dropped_series(&config) {
+            return self.failed(error.into());
+        }
         if let Some(scraper) = &self.roles.scraper {
             scraper.reload(config.scrape_configs.clone(), config.global.clone());
         }

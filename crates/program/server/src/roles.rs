@@ -101,6 +101,17 @@ pub(crate) struct ReloadableRoles {
     pub(crate) notifier: Option<Arc<NotifierRole>>,
 }
 
+impl ReloadableRoles {
+    /// Gives `norn.dropped_series` to the roles that drop series or warn of that.
+    pub(crate) fn set_dropped_series(&self, config: &discovery::Config) -> Result<(), FatalError> {
+        let list = Arc::new(crate::settings::dropped_series::parse(config)?);
+        self.scraper.iter().for_each(|scraper| scraper.set_dropped_series(Arc::clone(&list)));
+        self.ingester.iter().for_each(|ingester| ingester.set_dropped_series(Arc::clone(&list)));
+        self.cluster_list.iter().for_each(|clusters| clusters.set_dropped_series(Arc::clone(&list)));
+        Ok(())
+    }
+}
+
 /// Spawns the workers of a role. They run as long as the role is kept.
 trait StartRole: Send {
     fn start(&self);
@@ -207,6 +218,7 @@ pub(crate) async fn build(
         }
     }
     built.reloaded = builder.finish();
+    built.reloaded.set_dropped_series(&settings.config)?;
     Ok(built)
 }
 

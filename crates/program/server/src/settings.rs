@@ -2,6 +2,7 @@
 //!
 //! A flag overrides the file. Nothing is opened here but the configuration files; the error for a missing setting names its key.
 
+pub(crate) mod dropped_series;
 mod given;
 mod in_force;
 pub(crate) mod launcher_jobs;

@@ -2,6 +2,7 @@
 //!
 //! Exit codes: 0 for no findings, 1 for invalid input, 2 for a wrong command line, 3 for valid input with problems of style.
 
+mod dropped_series;
 mod files;
 mod round_trip;
 mod route;
@@ -35,6 +36,7 @@ pub(crate) fn run(command: &CheckCommand) -> Result<(), FatalError> {
         CheckCommand::Rules(flags) => files::rules(flags),
         CheckCommand::WebConfig(flags) => files::web_config(flags),
         CheckCommand::AlertmanagerConfig(flags) => files::alertmanager_config(flags),
+        CheckCommand::DroppedSeries(flags) => dropped_series::run(flags),
         CheckCommand::Route(flags) => route::run(flags),
         CheckCommand::Metrics(flags) => metrics(flags),
         CheckCommand::Sd(flags) => discovery(flags),

@@ -33,8 +33,9 @@ pub(crate) use rules::{
 pub(crate) use test_rules::{TestCommand, TestFlags, TestRulesFlags};
 pub(crate) use tools::{
     BlockCommand, BlockFlags, BlockSourceFlags, BucketCommand, BucketFlags, CheckAlertmanagerConfigFlags,
-    CheckCommand, CheckConfigFlags, CheckMetricsFlags, CheckRulesFlags, CheckSdFlags, CheckServerFlags,
-    CheckWebConfigFlags, DumpFlags, InspectFlags, LintScope, LsFlags, OutputFormat, VerifyFlags,
+    CheckCommand, CheckConfigFlags, CheckDroppedFlags, CheckMetricsFlags, CheckRulesFlags, CheckSdFlags,
+    CheckServerFlags, CheckWebConfigFlags, DumpFlags, InspectFlags, LintScope, LsFlags, OutputFormat,
+    VerifyFlags,
 };
 pub(crate) use transfer::{
     BackfillFlags, ExportBlocksFlags, ExportFlags, ExportTableFlags, ExportTextFlags, ImportFlags,

@@ -28,6 +28,7 @@ pub use error::ApiError;
 pub use queries::costs::QueryCost;
 pub use queries::{
     ActiveQuery, BlockList, Queries, QueryAdmission, QueryClass, QueryContext, QueryPorts, RemoteSource,
+    parse_drop_entry,
 };
 pub use query_api::QueryApi;
 pub use request::external::External;
@@ -37,7 +38,7 @@ pub use routes::query_routes;
 pub use sources::{
     ActiveAlert, ActiveTarget, Admin, AlertHold, AlertList, Alertmanagers, AsCluster, BlindSpots,
     BlockStatus, BlocksPage, ClusterSource, ClusterStatus, Completeness, DeleteStatus, DisplayedConfig,
-    DroppedTarget, GroupCluster, GroupScope, HaPairStatus, HeldAlerts, IngesterHealth, JobStatus,
+    DroppedTarget, FoundDrop, GroupCluster, GroupScope, HaPairStatus, HeldAlerts, IngesterHealth, JobStatus,
     LimitedValue, ListBlocks, MemberStatus, MissingResults, OmittedAlerts, OtherCluster, ProcessStatus,
     QueryLimits, QueryObserver, QueryReport, QueryRequest, RaftStatus, ReadCluster, ReadScope,
     ReceiverStatus, RelabelRule, RelabelStep, ReplicaStatus, RetentionStatus, Rule, RuleGroup, RuleGroups,

@@ -17,6 +17,7 @@
 mod blocked;
 mod context;
 pub(crate) mod costs;
+mod dropped;
 mod fair_semaphore;
 mod gate;
 mod noting;
@@ -41,8 +42,11 @@ use usage::UsageLog;
 
 pub use self::blocked::BlockList;
 pub use self::context::{QueryAdmission, QueryClass, QueryContext};
+pub use self::dropped::parse_drop_entry;
+use self::dropped::{LostInputs, PlannedSelectors};
 use self::gate::QueryGate;
 pub use self::gate::RemoteSource;
+pub(crate) use self::noting::ignoring_usage;
 use self::scoped::ScopedView;
 use self::sharing::{SharedCall, SharedQueries};
 pub use self::tracking::ActiveQuery;
@@ -80,6 +84,7 @@ pub struct Queries {
     alert_gate: Arc<QueryGate>,
     shared: SharedQueries,
     blocks: Arc<BlockList>,
+    lost_inputs: LostInputs,
     active: Mutex<RunningQueries>,
     ended: Mutex<Ended>,
 }
@@ -111,6 +116,7 @@ impl Queries {
             shared: SharedQueries::new(&ports.engine),
             ports,
             blocks: Arc::default(),
+            lost_inputs: LostInputs::default(),
             active: Mutex::default(),
             ended: Mutex::default(),
         }
@@ -152,6 +158,11 @@ impl Queries {
             implied_labels: views.implied_labels(scope),
             ..options
         }
+    }
+
+    /// Returns the entries of `norn.dropped_series` that concern a selector.
+    pub(crate) fn find_drops(&self, scope: &ReadScope, selector: &[model::Matcher]) -> Vec<crate::FoundDrop> {
+        self.ports.views.find_drops(scope, selector)
     }
 
     /// Returns the names of the external labels of all clusters.
@@ -280,6 +291,8 @@ impl Queries {
     ) -> Result<(QueryResult, QueryReport), ApiError> {
         options.control = Some(tracked.control.clone());
         options.bypass_observer = Some(context.bypass_observer());
+        let selectors = PlannedSelectors::default();
+        options.observer = Some(selectors.observe(options.observer.take()));
         let (mut result, view) = loop {
             if !context.is_admitted() {
                 self.wait_for_permit(tracked, &context).await?;
@@ -302,6 +315,11 @@ impl Queries {
         };
         tracked.report.reads = view.reads();
         result.warnings.extend(view.warnings());
+        let drops = selectors.find_drops(views, context.read_scope());
+        dropped::add_notices(&drops, &mut result);
+        if context.admission().reader() == ReaderClass::Rule {
+            result.warnings.splice(..0, self.lost_inputs.find(&drops, &*view, self.now_ms()).await);
+        }
         tracked.report.reused_steps = result.reused_steps;
         let report = tracked.succeed(result.stats.samples_read);
         Ok((result, report))

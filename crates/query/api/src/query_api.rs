@@ -20,8 +20,10 @@ pub struct QueryApi {
     pub rules: Arc<dyn RulesSource>,
     /// The source of the cluster's status.
     pub cluster: Arc<dyn ClusterSource>,
-    /// Which metrics were read; `None` when that is not counted.
+    /// Which metrics were read; `None` when no cluster can be asked.
     pub usage: Option<Arc<dyn UsageSource>>,
+    /// The label whose values are the teams of usage.
+    pub team_label: String,
     /// Status information about the process.
     pub status: ProcessStatus,
     /// The process's metrics, as OpenMetrics text.

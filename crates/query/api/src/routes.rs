@@ -20,7 +20,7 @@ use crate::request::endpoint::{admin_route, post_route, route};
 use crate::request::external::cross_origin;
 use crate::status::{
     active, cluster, features, ha_pairs, notifications, own_metrics, process, rules, stores, targets, tenant,
-    tsdb, usage_report,
+    tsdb, usage,
 };
 
 const INSTANT_OPTIONS: &[Parameter] = &[
@@ -275,9 +275,24 @@ fn cluster_statuses(api: &Arc<QueryApi>) -> Vec<Route> {
         Endpoint::new(Read, "/api/v1/status/limits", "Show series limits and their usage")
             .accepts(&[Count("limit")])
             .serve(route(api, cluster::limits, Object)),
-        Endpoint::new(Read, "/api/v1/status/usage", "List metrics with their series and last read")
+        Endpoint::new(Read, "/api/v1/status/usage", "List metrics with their series and readers")
             .accepts(&[Text("within"), Count("limit")])
-            .serve(route(api, usage_report::report, Object)),
+            .serve(route(api, usage::report::report, Object)),
+        Endpoint::new(
+            Read,
+            "/api/v1/status/usage/teams",
+            "Show the series and samples of each team over time",
+        )
+        .requires(&[Time("start"), Time("end"), Text("step")])
+        .serve(route(api, usage::teams::teams, Object)),
+        Endpoint::new(
+            Read,
+            "/api/v1/status/usage/check",
+            "Show what dropping series would save, and who reads them",
+        )
+        .requires(&[Texts("match[]")])
+        .accepts(&[Text("within")])
+        .serve(route(api, usage::check::check, Object)),
         Endpoint::new(Read, "/api/v1/status/caller", "Show the caller and its tenants").serve(route(
             api,
             tenant::caller,

@@ -17,8 +17,8 @@ pub use cluster::{
     ReplicaStatus, SeriesLimits, ShardStatus,
 };
 pub use queries::{
-    AsCluster, Completeness, QueryLimits, QueryObserver, QueryReport, QueryRequest, ReadScope, Steps,
-    ViewSource,
+    AsCluster, Completeness, FoundDrop, QueryLimits, QueryObserver, QueryReport, QueryRequest, ReadScope,
+    Steps, ViewSource,
 };
 pub use rules::{
     ActiveAlert, AlertHold, AlertList, Alertmanagers, BlindSpots, GroupCluster, GroupScope, HeldAlerts,

@@ -13,4 +13,4 @@ pub(crate) mod stores;
 pub(crate) mod targets;
 pub(crate) mod tenant;
 pub(crate) mod tsdb;
-pub(crate) mod usage_report;
+pub(crate) mod usage;

@@ -176,6 +176,7 @@ const SPECIAL: &[(&str, &str)] = &[
     ("queue_config", "queue_config: {max_shards: 7}"),
     ("remote_read", "remote_read: [{url: 'http://a'}]"),
     ("remote_write", "remote_write: [{url: 'http://a'}]"),
+    ("dropped_series", "dropped_series: [{match: a, reason: b}]"),
     ("blocked_queries", "blocked_queries: [{pattern: a}]"),
     ("retention_rules", "retention_rules: [{match: a, keep: 7d}]"),
     ("role", "role: ecs"),

@@ -25,8 +25,9 @@ pub(crate) struct UsageService {
 impl Usage for UsageService {
     async fn note(&self, request: Request<NoteUsageRequest>) -> Result<Response<NoteUsageResponse>, Status> {
         let notes = UsageNotes::decode(&request.into_inner().notes).map_err(invalid)?;
+        let keeps_readers = self.plane.feed.state().level >= cluster::ClusterLevel::SEVERAL_READERS;
         // One querier with a wrong clock must not age the whole state.
-        let entry = ControlEntry::Usage(UsageNotes { at_ms: TimestampMs::now(), ..notes });
+        let entry = ControlEntry::Usage(UsageNotes { at_ms: TimestampMs::now(), keeps_readers, ..notes });
         let command = entry.encode();
         if command.len() > alerts::COMMAND_BYTES_MAX {
             return Err(status(

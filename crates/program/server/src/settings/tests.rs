@@ -183,7 +183,7 @@ fn retention_rules_are_parsed_or_refused_in_one_line() {
 fn documented_defaults_are_in_force() {
     let text = "norn: {cluster: {ingesters: [{name: a, address: 'a:1'}]}, node: {name: a, advertise_address: a}, \
                     objstore: {type: FILESYSTEM, config: {directory: a}}, \
-                    blocked_queries: [{pattern: a}], push_relabel_configs: [{target_label: a}]}";
+                    blocked_queries: [{pattern: a}], dropped_series: [{match: a, reason: b}], push_relabel_configs: [{target_label: a}]}";
     let settings = settings("norn ingester --config.file=FILE", text).expect("valid");
     let blocked = &settings.config.norn.blocked_queries.as_ref().expect("one is given")[0];
     let relabel = &settings.config.norn.push_relabel.as_ref().expect("one is given")[0];
@@ -229,7 +229,11 @@ fn documented_defaults_are_in_force() {
         ("storage.scrub_interval", after(settings.retention.scrub_interval_ms)),
         ("global.allow_unauthenticated", settings.config.norn.global.allows_unauthenticated.to_string()),
         ("node.zone_aware_scraping", (!settings.config.norn.node.ignores_target_zones).to_string()),
-        ("usage", settings.config.norn.counts_usage.to_string()),
+        ("usage", settings.config.norn.counts_usage().to_string()),
+        (
+            "dropped_series[].preview",
+            settings.config.norn.dropped_series.iter().flatten().any(|entry| entry.is_preview).to_string(),
+        ),
         ("blocked_queries[].regex", blocked.regex.is_some().to_string()),
         ("blocked_queries[].include_rules", blocked.includes_rules.to_string()),
         ("push_relabel_configs[].action", relabel.action.as_str().to_owned()),

@@ -81,6 +81,7 @@ fn validate(
 ) -> Result<Vec<String>, FatalError> {
     let mut warnings = Vec::new();
     warnings.extend(validate_retention(config, compactor)?);
+    super::dropped_series::parse(config)?;
     for (index, block) in config.norn.blocked_queries.iter().flatten().enumerate() {
         let cause = find_why_nothing_matches(block, config);
         warnings.extend(cause.map(|cause| format!("norn.blocked_queries[{index}] blocks nothing: {cause}")));

@@ -143,6 +143,8 @@ pub enum CheckCommand {
     AlertmanagerConfig(CheckAlertmanagerConfigFlags),
     /// Show the receivers and messages of an alert and what would mute it, and optionally send a test
     Route(super::CheckRouteFlags),
+    /// Show what norn.dropped_series would save and who reads those series; exit with 1 if anybody does, and with 2 if that is not known
+    DroppedSeries(CheckDroppedFlags),
     /// Validate and lint metrics from standard input
     Metrics(CheckMetricsFlags),
     /// Run service discovery for a job and print its targets before and after relabeling
@@ -154,6 +156,28 @@ pub enum CheckCommand {
     Ready(CheckServerFlags),
     /// Write one sample to a server, and read it back
     RoundTrip(super::RoundTripFlags),
+}
+
+/// `norn check dropped-series`.
+#[derive(Args, Clone, Debug)]
+pub struct CheckDroppedFlags {
+    /// Configuration file, or values of the chart, with the list
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// URL of a querier
+    #[arg(long = "url", value_name = "URL", default_value = "http://127.0.0.1:9090")]
+    pub(crate) url: String,
+    /// Tenant to send as X-Scope-OrgID [default: that of the credentials]
+    #[arg(long = "tenant", value_name = "NAME")]
+    pub(crate) tenant: Option<String>,
+    /// Cluster that the list is for [default: that of the querier]
+    #[arg(long = "cluster", value_name = "NAME")]
+    pub(crate) cluster: Option<String>,
+    /// Ignore those who have not read for this long, such as 30d [default: none is ignored]
+    #[arg(long = "within", value_name = "DURATION")]
+    pub(crate) within: Option<String>,
+    #[command(flatten)]
+    pub(crate) http: HttpFlags,
 }
 
 /// `norn check healthy` and `norn check ready`.

@@ -21,21 +21,20 @@ impl Queries {
         let log = Arc::clone(self.ports.usage.as_ref()?);
         let now_ms = self.ports.now_ms;
         let caller = caller.clone();
-        let origin = RequestOrigin::current();
+        let reader = reader(&caller, way, RequestOrigin::current().as_deref());
         Some(SelectObserver(Arc::new(move |selector: &[Matcher]| {
             if selector.iter().any(|matcher| &*matcher.name == IGNORE_USAGE_LABEL) {
                 return;
             }
-            let reader = || reader(&caller, way, origin.as_deref());
             match caller.tenants() {
-                [only] => log.note(now_ms(), only, selector, reader),
+                [only] => log.note(now_ms(), only, selector, &reader),
                 several if (2..=NOTED_TENANTS_MAX).contains(&several.len()) => {
-                    let marked_reader = || format!("{SEVERAL_TENANTS_PREFIX}{}", reader());
+                    let marked_reader = format!("{SEVERAL_TENANTS_PREFIX}{reader}");
                     for tenant in several {
-                        log.note(now_ms(), tenant, selector, marked_reader);
+                        log.note(now_ms(), tenant, selector, &marked_reader);
                     }
                 }
-                _ => log.note(now_ms(), ALL_TENANTS, selector, reader),
+                _ => log.note(now_ms(), ALL_TENANTS, selector, &reader),
             }
         })))
     }
@@ -51,6 +50,16 @@ impl Queries {
             selectors.into_iter().for_each(|selector| observe(selector));
         }
     }
+
+    /// Notes the selectors of a list of labels or series that name their metrics, since a dashboard's variables need those.
+    pub fn note_listing(&self, caller: &Caller, way: &'static str, selectors: &[Vec<Matcher>]) {
+        self.note_usage(caller, way, selectors.iter().filter(|selector| drops::names_metrics(selector)));
+    }
+}
+
+/// Returns a selector of the same series that counts as a read in no cluster.
+pub(crate) fn ignoring_usage(matchers: impl IntoIterator<Item = Matcher>) -> Vec<Matcher> {
+    matchers.into_iter().chain([Matcher::equal(IGNORE_USAGE_LABEL, "")]).collect()
 }
 
 fn reader(caller: &Caller, way: &str, origin: Option<&RequestOrigin>) -> String {

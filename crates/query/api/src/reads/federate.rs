@@ -106,7 +106,7 @@ async fn respond(
     written.await.map_err(|error| ApiError::Internal(format!("the answer could not be written: {error}")))?
 }
 
-fn select_request(matchers: &[Matcher], range: TimeRange) -> SelectRequest {
+pub(crate) fn select_request(matchers: &[Matcher], range: TimeRange) -> SelectRequest {
     SelectRequest {
         matchers: matchers.to_vec(),
         range,

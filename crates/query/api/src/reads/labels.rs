@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::MetricMetadata;
+use model::{Matcher, MetricMetadata};
 use storage::{LabelRequest, LabelResponse};
 
 use crate::ApiError;
@@ -40,6 +40,7 @@ pub(crate) async fn series(api: Arc<QueryApi>, params: Params) -> Result<ApiResp
     let limit = params.limit()?;
     let range = params.range()?;
     let selectors = api.series_selectors(&params, |reason| ApiError::parameter("match[]", reason)).await?;
+    note_usage(&api, &params, &selectors);
     let request = LabelRequest { selectors, range, limit };
     let run = async |data: Arc<dyn storage::Queryable>| Ok(data.series(&request).await?);
     let found = api.queries.read(read_scope(&params), run).await?;
@@ -101,7 +102,14 @@ async fn request(api: &QueryApi, params: &Params) -> Result<LabelRequest, ApiErr
     let limit = params.limit()?;
     let range = params.range()?;
     let selectors = api.series_selectors(params, ApiError::BadData).await?;
+    note_usage(api, params, &selectors);
     Ok(LabelRequest { selectors, range, limit })
+}
+
+fn note_usage(api: &QueryApi, params: &Params, selectors: &[Vec<Matcher>]) {
+    if read_scope(params).counts_usage {
+        api.queries.note_listing(&params.caller, "list of labels", selectors);
+    }
 }
 
 fn texts(found: LabelResponse<String>) -> ApiResponse {

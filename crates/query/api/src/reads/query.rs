@@ -20,7 +20,7 @@ use crate::sources::{AsCluster, Completeness, QueryReport, QueryRequest, ReadSco
 use crate::{ApiError, QueryOrigin, TRUNCATED};
 use arrow::ResultTable;
 pub(crate) use options::options;
-use result::write_value;
+pub(crate) use result::write_value;
 
 /// Which statistics go with a result.
 #[derive(Clone, Copy, Debug)]

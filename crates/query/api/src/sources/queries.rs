@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::Caller;
-use model::{LabelSet, TimestampMs};
+use drops::{DropEntry, Overlap};
+use model::{LabelSet, Matcher, TimestampMs};
 use storage::{Queryable, ShardRead};
 
 use crate::queries::QueryContext;
@@ -73,6 +74,17 @@ impl ReadScope {
     }
 }
 
+/// An entry of `norn.dropped_series` whose series a selector may read.
+#[derive(Clone, Debug)]
+pub struct FoundDrop {
+    /// What messages call the cluster that has the entry; `None` for the own one.
+    pub cluster: Option<String>,
+    /// The entry, which may be a preview.
+    pub entry: DropEntry,
+    /// How far the selector is about it.
+    pub overlap: Overlap,
+}
+
 /// Gives each query the view that it reads from.
 pub trait ViewSource: Send + Sync {
     /// Returns a view of the data that a query asks for, as of now. Cheap: it sends no request yet.
@@ -81,6 +93,11 @@ pub trait ViewSource: Send + Sync {
     /// Returns the [`promql::QueryOptions::implied_labels`] of a view that is taken now.
     fn implied_labels(&self, _scope: &ReadScope) -> LabelSet {
         LabelSet::default()
+    }
+
+    /// Returns the entries that concern a selector, in the clusters that a view would read. It sends no request.
+    fn find_drops(&self, _scope: &ReadScope, _selector: &[Matcher]) -> Vec<FoundDrop> {
+        Vec::new()
     }
 
     /// Returns all warnings that a view that is taken now may give for the clusters that are known to be away.

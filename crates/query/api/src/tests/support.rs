@@ -549,6 +549,7 @@ impl RulesSource for ThreeRules {
 
 pub(crate) fn routes_of(queries: Arc<Queries>, admin: Option<Arc<dyn Admin>>) -> Router {
     crate::query_routes(QueryApi {
+        team_label: "namespace".to_owned(),
         usage: None,
         admin,
         has_state: true,

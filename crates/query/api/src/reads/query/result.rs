@@ -15,7 +15,7 @@ pub(super) fn result_type(value: &QueryValue) -> &'static str {
 }
 
 /// Writes `"resultType":...,"result":...` without the object's brackets.
-pub(super) async fn write_value(json: &mut JsonWriter, value: &QueryValue) {
+pub(crate) async fn write_value(json: &mut JsonWriter, value: &QueryValue) {
     json.key(0, "resultType");
     json.text(result_type(value));
     json.key(1, "result");
