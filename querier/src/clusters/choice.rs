@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::{Completeness, FoundDrop, QueryAdmission, QueryContext, ReadScope, ViewSource};
+use drops::Overlap;
 use model::labels::quote;
 use model::{LabelSet, Matcher, TenantScope, TimeRange, TimestampMs};
 use storage::Queryable;
@@ -333,8 +334,8 @@ impl ViewSource for ClusterSet {
         }
     }
 
-    fn find_drops(&self, scope: &ReadScope, selector: &[Matcher]) -> Vec<FoundDrop> {
-        let mut found = self.find_drops_in(selector, || scope.clusters.clone());
+    fn find_drops(&self, scope: &ReadScope, selector: &[Matcher], least: Overlap) -> Vec<FoundDrop> {
+        let mut found = self.find_drops_in(selector, least, || scope.clusters.clone());
         found.retain(|drop| !scope.is_own || drop.cluster.is_none() || self.own.is_none());
         found
     }

@@ -1,6 +1,7 @@
 //! Finds the entries of `norn.dropped_series` that concern a selector, in the own cluster and in those that announce theirs.
 
 use api::FoundDrop;
+use drops::{DropEntry, Overlap};
 use model::Matcher;
 
 use super::ClusterSet;
@@ -11,22 +12,25 @@ impl ClusterSet {
     pub(super) fn find_drops_in(
         &self,
         selector: &[Matcher],
+        least: Overlap,
         list_names: impl FnOnce() -> Vec<String>,
     ) -> Vec<FoundDrop> {
         let mut found = Vec::new();
         // Most queries concern no entry, and must not pay for a description of the own cluster.
-        let own =
-            self.own.as_ref().filter(|own| !own.dropped_series.read().find_overlaps(selector).is_empty());
+        let own = self
+            .own
+            .as_ref()
+            .filter(|own| !own.dropped_series.read().find_overlaps(selector, least).is_empty());
         if let Some(known) = own.and_then(|own| own.known()) {
             found.push((
-                list_drops(&known, selector, None),
+                list_drops(&known, selector, least, None),
                 known.names().map(str::to_owned).collect::<Vec<_>>(),
             ));
         }
         for entry in self.entries().iter() {
             let clusters = entry.status().borrow().clusters.clone().unwrap_or_default();
             for known in clusters.iter() {
-                let drops = list_drops(known, selector, Some(known.title()));
+                let drops = list_drops(known, selector, least, Some(known.title()));
                 if !drops.is_empty() {
                     found.push((
                         drops,
@@ -41,11 +45,16 @@ impl ClusterSet {
     }
 }
 
-fn list_drops(known: &KnownCluster, selector: &[Matcher], title: Option<&str>) -> Vec<FoundDrop> {
+fn list_drops(
+    known: &KnownCluster,
+    selector: &[Matcher],
+    least: Overlap,
+    title: Option<&str>,
+) -> Vec<FoundDrop> {
     let may_have = |matchers: &[Matcher]| matchers.iter().all(|matcher| known.may_match(matcher, selector));
-    let mut overlaps = known.dropped_series.find_overlaps(selector);
+    let mut overlaps = known.dropped_series.find_overlaps(selector, least);
     overlaps.retain(|(entry, _)| may_have(selector) && may_have(&entry.matchers));
-    let describe = |(entry, overlap): (&drops::DropEntry, _)| FoundDrop {
+    let describe = |(entry, overlap): (&DropEntry, _)| FoundDrop {
         cluster: title.map(str::to_owned),
         entry: entry.clone(),
         overlap,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use api::{Completeness, FoundDrop, QueryContext, ReadScope, ViewSource};
 use cluster::ClusterLevel;
+use drops::Overlap;
 use model::{LabelSet, MatchOp, Matcher, TimestampMs};
 use proto::query::RuleScope;
 use storage::Queryable;
@@ -117,8 +118,8 @@ impl ViewSource for RuleViews<'_> {
         }
     }
 
-    fn find_drops(&self, _: &ReadScope, selector: &[Matcher]) -> Vec<FoundDrop> {
-        self.clusters.find_drops_in(selector, || self.list_clusters())
+    fn find_drops(&self, _: &ReadScope, selector: &[Matcher], least: Overlap) -> Vec<FoundDrop> {
+        self.clusters.find_drops_in(selector, least, || self.list_clusters())
     }
 
     fn reads_other_systems(&self) -> bool {

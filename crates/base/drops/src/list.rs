@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use hashbrown::HashMap;
-use model::Matcher;
 use model::labels::METRIC_NAME;
+use model::{MatchOp, Matcher};
 
 use crate::overlap::list_names;
-use crate::{Overlap, find_overlap, is_protected};
+use crate::{Overlap, find_overlap, is_protected, names_metrics};
 
 /// One entry of the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,11 +45,13 @@ pub struct DropList {
     entries: Vec<DropEntry>,
     /// A series without such a label has the cluster's value, as queries show it.
     external: BTreeMap<String, String>,
+    /// Each entry is in one of the next four: the first that it fits.
     by_metric: EntriesByValue,
-    /// The other entries. Each is in `by_label` or in `unindexed` too.
-    without_metric: Vec<usize>,
+    with_pattern: Vec<usize>,
     by_label: BTreeMap<String, EntriesByValue>,
     unindexed: Vec<usize>,
+    /// Matches the metrics that any entry of `with_pattern` does, in one pass. `None` if that pattern would be too large.
+    any_pattern: Option<Matcher>,
 }
 
 impl DropEntry {
@@ -78,6 +80,7 @@ impl DropList {
     /// Indexes the entries of a cluster with these external labels.
     pub fn new(entries: Vec<DropEntry>, external: BTreeMap<String, String>) -> Self {
         let mut list = Self { external, ..Self::default() };
+        let mut patterns = Vec::new();
         for (position, entry) in entries.iter().enumerate() {
             let add = |index: &mut EntriesByValue, values: Vec<&str>| {
                 values.into_iter().for_each(|value| index.entry_ref(value).or_default().push(position));
@@ -86,14 +89,21 @@ impl DropList {
                 add(&mut list.by_metric, names);
                 continue;
             }
-            list.without_metric.push(position);
+            if let Some(pattern) =
+                entry.matchers.iter().find(|matcher| names_metrics(std::slice::from_ref(matcher)))
+            {
+                patterns.push(format!("(?:{})", pattern.value));
+                list.with_pattern.push(position);
+                continue;
+            }
             let positive = entry.matchers.iter().filter(|matcher| !matcher.is_negative());
             match positive.filter_map(|matcher| Some((&matcher.name, matcher.literal_values()?))).next() {
                 Some((label, values)) => add(list.by_label.entry(label.to_string()).or_default(), values),
                 None => list.unindexed.push(position),
             }
         }
-        Self { entries, ..list }
+        let any_pattern = Matcher::new(MatchOp::Regex, METRIC_NAME, patterns.join("|")).ok();
+        Self { entries, any_pattern, ..list }
     }
 
     /// Returns the entries in the order of the configuration.
@@ -113,25 +123,51 @@ impl DropList {
         };
         let by_label = self.by_label.iter().filter_map(|(label, index)| index.get(value_of(label)));
         let candidates = self.by_metric.get(metric).into_iter().chain(by_label).chain([&self.unindexed]);
-        candidates.flatten().map(|position| &self.entries[*position]).any(|entry| {
-            !entry.is_preview && entry.matchers.iter().all(|matcher| matcher.matches(value_of(&matcher.name)))
-        }) && !is_protected(metric)
+        candidates.flatten().chain(self.find_by_pattern(metric)).map(|position| &self.entries[*position]).any(
+            |entry| {
+                !entry.is_preview
+                    && entry.matchers.iter().all(|matcher| matcher.matches(value_of(&matcher.name)))
+            },
+        ) && !is_protected(metric)
     }
 
-    /// Returns the entries, also previews, whose series a selector may read. One may occur twice.
-    pub fn find_overlaps(&self, selector: &[Matcher]) -> Vec<(&DropEntry, Overlap)> {
+    /// Returns the entries, also previews, that a selector overlaps at least as far as `least`.
+    pub fn find_overlaps(&self, selector: &[Matcher], least: Overlap) -> Vec<(&DropEntry, Overlap)> {
         if self.entries.is_empty() {
             return Vec::new();
         }
-        let positions: Vec<usize> = match list_names(selector) {
-            Some(names) => {
-                let named = names.into_iter().filter_map(|name| self.by_metric.get(name));
-                named.chain([&self.without_metric]).flatten().copied().collect()
+        let mut positions = self.unindexed.clone();
+        if let Some(names) = list_names(selector) {
+            for name in names {
+                positions
+                    .extend(self.by_metric.get(name).into_iter().flatten().chain(self.find_by_pattern(name)));
             }
-            None => (0..self.entries.len()).collect(),
-        };
+        } else if least == Overlap::Possible || names_metrics(selector) {
+            positions.extend(self.by_metric.values().flatten().chain(&self.with_pattern));
+        }
+        for (label, index) in &self.by_label {
+            // These entries name no metric, so an overlap is more than possible only if the selector has their label.
+            let asking = selector.iter().find(|matcher| *matcher.name == **label && !matcher.is_negative());
+            match asking.map(Matcher::literal_values) {
+                Some(Some(values)) => {
+                    positions.extend(values.into_iter().filter_map(|value| index.get(value)).flatten())
+                }
+                None if least > Overlap::Possible => {}
+                _ => positions.extend(index.values().flatten()),
+            }
+        }
+        positions.sort_unstable();
+        positions.dedup();
         let entries = positions.into_iter().map(|position| &self.entries[position]);
-        entries.filter_map(|entry| Some((entry, find_overlap(selector, &entry.matchers)?))).collect()
+        let overlaps = entries.filter_map(|entry| Some((entry, find_overlap(selector, &entry.matchers)?)));
+        overlaps.filter(|(_, overlap)| *overlap >= least).collect()
+    }
+
+    /// Returns the entries with a pattern of names, unless none matches a metric.
+    fn find_by_pattern(&self, metric: &str) -> &[usize] {
+        let may_match =
+            !self.with_pattern.is_empty() && self.any_pattern.as_ref().is_none_or(|any| any.matches(metric));
+        if may_match { &self.with_pattern } else { &[] }
     }
 }
 
@@ -167,9 +203,23 @@ mod tests {
             let get = |name: &str| labels.iter().find(|one| *one.name == *name).map_or("", |one| &*one.value);
             assert_eq!(list.drops(get), expected, "{series}");
         }
-        let found = list.find_overlaps(&parse("tried"));
-        let found: Vec<_> = found.iter().map(|(entry, overlap)| (entry.text.as_str(), *overlap)).collect();
-        assert_eq!(found, [("tried", Overlap::Asked), ("ns=junk", Overlap::Possible)]);
+        for selector in
+            ["tried", "queue", "go_x ns=bank", "any ns=junk", "any ns=~ju.*", "__name__=~qu.*", "job=a"]
+                .map(parse)
+        {
+            for least in [Overlap::Possible, Overlap::SameMetric, Overlap::Asked] {
+                let all = list
+                    .entries()
+                    .iter()
+                    .filter_map(|entry| Some((entry, find_overlap(&selector, &entry.matchers)?)));
+                let expected = Vec::from_iter(all.filter(|(_, overlap)| *overlap >= least));
+                assert_eq!(
+                    list.find_overlaps(&selector, least),
+                    expected,
+                    "the index changes nothing: {selector:?}"
+                );
+            }
+        }
     }
 
     #[test]

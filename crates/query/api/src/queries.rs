@@ -31,7 +31,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use access::Caller;
-use model::TimestampMs;
+use drops::Overlap;
+use model::{Matcher, TimestampMs};
 use parking_lot::Mutex;
 use promql::{Engine, QueryControl, QueryOptions, QueryResult};
 use storage::{QueryMemory, Queryable, ReaderClass};
@@ -53,7 +54,8 @@ pub use self::tracking::ActiveQuery;
 use self::tracking::{RunningQueries, TrackedQuery};
 use crate::queries::costs::Ended;
 use crate::sources::{
-    Completeness, QueryLimits, QueryObserver, QueryReport, QueryRequest, ReadScope, Steps, ViewSource,
+    Completeness, FoundDrop, QueryLimits, QueryObserver, QueryReport, QueryRequest, ReadScope, Steps,
+    ViewSource,
 };
 use crate::{ApiError, AskedQuery};
 
@@ -160,9 +162,9 @@ impl Queries {
         }
     }
 
-    /// Returns the entries of `norn.dropped_series` that concern a selector.
-    pub(crate) fn find_drops(&self, scope: &ReadScope, selector: &[model::Matcher]) -> Vec<crate::FoundDrop> {
-        self.ports.views.find_drops(scope, selector)
+    /// Returns the entries of `norn.dropped_series` that a selector asks for.
+    pub(crate) fn find_drops(&self, scope: &ReadScope, selector: &[Matcher]) -> Vec<FoundDrop> {
+        self.ports.views.find_drops(scope, selector, Overlap::Asked)
     }
 
     /// Returns the names of the external labels of all clusters.
@@ -315,9 +317,11 @@ impl Queries {
         };
         tracked.report.reads = view.reads();
         result.warnings.extend(view.warnings());
-        let drops = selectors.find_drops(views, context.read_scope());
+        let is_rule = context.admission().reader() == ReaderClass::Rule;
+        let least = if is_rule { Overlap::Possible } else { Overlap::SameMetric };
+        let drops = selectors.find_drops(views, context.read_scope(), least);
         dropped::add_notices(&drops, &mut result);
-        if context.admission().reader() == ReaderClass::Rule {
+        if is_rule {
             result.warnings.splice(..0, self.lost_inputs.find(&drops, &*view, self.now_ms()).await);
         }
         tracked.report.reused_steps = result.reused_steps;

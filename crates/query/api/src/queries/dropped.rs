@@ -53,13 +53,18 @@ impl PlannedSelectors {
         }))
     }
 
-    /// Returns each entry that concerns a selector, with that selector.
-    pub(super) fn find_drops(self, views: &dyn ViewSource, scope: &ReadScope) -> Vec<SelectedDrop> {
+    /// Returns each entry that a selector overlaps at least as far as `least`, with that selector.
+    pub(super) fn find_drops(
+        self,
+        views: &dyn ViewSource,
+        scope: &ReadScope,
+        least: Overlap,
+    ) -> Vec<SelectedDrop> {
         let mut found = Vec::new();
         for mut selector in std::mem::take(&mut *self.0.lock()) {
             // A tenant must not learn the reasons of other tenants.
             scope.caller.readable().restrict(&mut selector);
-            let drops = views.find_drops(scope, &selector);
+            let drops = views.find_drops(scope, &selector, least);
             found.extend(drops.into_iter().map(|drop| SelectedDrop { selector: selector.clone(), drop }));
         }
         found

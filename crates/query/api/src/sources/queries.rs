@@ -95,8 +95,8 @@ pub trait ViewSource: Send + Sync {
         LabelSet::default()
     }
 
-    /// Returns the entries that concern a selector, in the clusters that a view would read. It sends no request.
-    fn find_drops(&self, _scope: &ReadScope, _selector: &[Matcher]) -> Vec<FoundDrop> {
+    /// Returns the entries that a selector overlaps at least as far as `least`, in the clusters that a view would read. It sends no request.
+    fn find_drops(&self, _scope: &ReadScope, _selector: &[Matcher], _least: Overlap) -> Vec<FoundDrop> {
         Vec::new()
     }
 
