@@ -5,7 +5,7 @@
         --bucket norn-test --region eu-west-1 [--tool kubectl] [--tool helm] [STEP...]
 
 It installs the last release, or this tree's chart if `upgrade` is not among the steps. No push or query may fail, no
-acknowledged sample may be lost, and the cluster key must stay the same. The test never deletes a pod.
+acknowledged sample may be lost, and the cluster key must stay the same. The test never deletes a pod to heal one.
 Each tool has a namespace, such as rollouts-kubectl, which must not exist. Two tools take each step at the same time.
 Needs kubectl, helm and three nodes in three zones, with volumes that cannot leave them. The step `drain` evicts every pod of
 one node. Objects stay in the bucket, under a new prefix.
@@ -193,6 +193,22 @@ def wrong_placement(trial: Trial) -> str:
     return f"the revert healed in {time.monotonic() - began:.0f} s"
 
 
+def break_all(trial: Trial) -> str:
+    """All pods get a wrong flag, as when their nodes are replaced while it is applied. Only its revert may be needed."""
+    release = trial.release
+
+    def crash(count: int) -> bool:
+        return sum(ingester_status(pod).get("restartCount", 0) > 0 for pod in release.pods().values()) == count
+
+    release.apply_mistake({"ingester.extraArgs.no-such-flag": "1"})
+    wait_until("pod 2 crashes", lambda: crash(1), 180)
+    release.kubectl("delete", "pod", "norn-ingester-0", "norn-ingester-1", "--force")
+    wait_until("all pods crash", lambda: crash(3), 180)
+    began = time.monotonic()
+    change(trial, {})
+    return f"the revert healed in {time.monotonic() - began:.0f} s"
+
+
 @contextmanager
 def drained(node: str) -> Iterator[None]:
     try:
@@ -364,6 +380,8 @@ def main() -> None:
             for trial in trials:
                 loads.enter_context(trial.load.running())
             results = [take_step(name, STEPS[name], trials) for name in options.steps]
+        # No push could succeed during this one.
+        results.append(take_step("outage", each(break_all), trials))
         results.append(take_step("samples", each(lambda trial: trial.load.check_samples()), trials))
         if not options.keep:
             results.append(take_step("uninstall", each(uninstall), trials))

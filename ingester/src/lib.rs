@@ -62,6 +62,7 @@ pub use data_dir::admission::{admit, early_routes};
 pub use data_dir::{DataDir, NodeIdentity};
 pub use error::IngesterError;
 pub use health::SLOW as SLOW_SYNC;
+pub use kubernetes::broken_peers::replace_broken_peers;
 pub use kubernetes::outdated_pod::OutdatedPodWatch;
 pub use pushes::PushConfig;
 pub use role::IngesterRole;

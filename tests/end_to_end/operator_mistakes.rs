@@ -308,7 +308,7 @@ async fn the_preflight_says_why_it_cannot_read_a_running_cluster() {
         ("other-key", &INGESTERS[..], Some("put the cluster's key into the Secret")),
         ("other-key", &[], None),
         ("late-key", &INGESTERS[1..], Some("norn.cluster.key_file")),
-        ("late-key", &INGESTERS[..2], None),
+        ("late-key", &INGESTERS[..], Some("restore that Secret")),
         ("late-key", &[], None),
     ] {
         let file = "data/cluster/ingester-0/changed.yml";

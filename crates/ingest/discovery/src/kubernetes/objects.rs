@@ -77,7 +77,10 @@ lenient! {
         name: String,
         #[serde(rename = "containerID")]
         container_id: String,
+        state: ContainerState,
     }
+    ContainerState { running: Option<RunningContainer>, }
+    RunningContainer { started_at: String, }
 
     Node { metadata: Metadata, spec: NodeSpec, status: NodeStatus, }
     NodeSpec {

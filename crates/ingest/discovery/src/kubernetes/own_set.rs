@@ -5,9 +5,11 @@
 //! Services send clients there for as long. [`OwnSet::mark_unreachable`] does at once what the node controller does then. The
 //! kubelet of a live node corrects it within ten seconds.
 
+mod start;
 mod stop;
 
 use std::net::IpAddr;
+use std::ops::Range;
 
 use config::discovery::KubernetesServer;
 use jiff::Timestamp;
@@ -47,6 +49,14 @@ lenient! {
     UpdateStrategy { rolling_update: Option<RollingUpdate>, }
     RollingUpdate { partition: u32, }
     SetStatus { observed_generation: u64, update_revision: String, }
+}
+
+impl StatefulSet {
+    fn list_ordinals(&self) -> Range<u32> {
+        // The API server fills in 1 by default.
+        let start = self.spec.ordinals.start;
+        start..start.saturating_add(self.spec.replicas.unwrap_or(1))
+    }
 }
 
 impl OwnSet {

@@ -213,6 +213,8 @@ fn watch_outdated_pod(builder: &RoleBuilder<'_>, own_set: Option<&Arc<OwnSet>>, 
     if let Some(set) = own_set {
         let watch = OutdatedPodWatch::new(Arc::clone(set), data);
         builder.context.spawn("outdated pod watch", watch.run(builder.context.shutdown()));
+        let replacing = ingester::replace_broken_peers(Arc::clone(set), builder.context.shutdown());
+        builder.context.spawn("watch of broken peers", replacing);
     }
 }
 

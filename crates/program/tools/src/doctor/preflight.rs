@@ -110,7 +110,7 @@ impl PlannedRelease {
 }
 
 impl PlannedIngesters {
-    /// Fills in what Kubernetes knows of the installed set. Returns the namespace's other pods, if the upgrade stops any of the set.
+    /// Fills in what Kubernetes knows of the installed set. Returns the namespace's other pods.
     async fn compare(
         &self,
         flags: &DoctorFlags,
@@ -122,9 +122,6 @@ impl PlannedIngesters {
         if let Some(installed) = &installed {
             rollout.replaces_pods = !self.is_template_of(&installed.annotations);
             rollout.removes_pods = self.replicas < installed.replicas;
-        }
-        if !rollout.stops_pods() {
-            return Ok(Vec::new());
         }
         let mut pods = inventory.pods(Some(&self.namespace)).await?;
         let ready = pods.iter().filter(|pod| pod.is_ready);

@@ -38,7 +38,21 @@ pub(super) async fn check(
     if norn.cluster.ingesters.is_empty() {
         return Vec::new();
     }
+    // Before an installation the key does not exist. A running cluster then says whether it needs one.
+    let mut norn = norn.clone();
+    let missing_key = norn.cluster.key_file.take_if(|file| rollout.is_some() && !file.exists());
+    let norn = &norn;
     let unread = match check_running(flags, norn, rollout).await {
+        Err(UnreadState::Refused(_))
+            if missing_key.is_some() && rollout.is_some_and(|rollout| !rollout.ready.is_empty()) =>
+        {
+            let cause =
+                "the running cluster needs its key, but the Secret with norn.cluster.key_file is missing";
+            return vec![Finding::refusal(
+                cause,
+                "correct clusterKey.existingSecret, or restore that Secret: a new key would stop the cluster",
+            )];
+        }
         Ok(findings) => return findings,
         Err(unread) => unread,
     };
@@ -70,7 +84,7 @@ async fn check_running(
     norn: &NornConfig,
     rollout: Option<&Rollout<'_>>,
 ) -> Result<Vec<Finding>, UnreadState> {
-    // Before an installation the key does not exist, so its absence says no more than silence does.
+    // Certificates may be issued only after the preflight, so their absence says no more than silence does.
     let credentials =
         access::command_credentials(None, norn).map_err(|error| UnreadState::Silent(error.to_string()))?;
     let addresses = norn.cluster.ingesters.iter().map(|ingester| ingester.address.clone()).collect();

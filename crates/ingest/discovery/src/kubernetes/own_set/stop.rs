@@ -50,9 +50,7 @@ impl OwnSet {
         let Some(set) = self.get_if_visible::<StatefulSet>(&sets, &self.name).await? else {
             return Ok(AfterStop::AllStop);
         };
-        // The API server fills in 1 by default.
-        let start = set.spec.ordinals.start;
-        let ordinals = start..start.saturating_add(set.spec.replicas.unwrap_or(1));
+        let ordinals = set.list_ordinals();
         // The pods of a deleted namespace go first, and its other objects only afterwards.
         let namespace = self.get_if_visible::<StoppingObject>("/api/v1/namespaces", &self.namespace).await?;
         let is_deleted = set.metadata.deletion_timestamp.is_some()
@@ -124,12 +122,16 @@ impl OwnSet {
         Ok(())
     }
 
-    fn pods_path(&self) -> String {
+    pub(super) fn pods_path(&self) -> String {
         format!("/api/v1/namespaces/{}/pods", self.namespace)
     }
 
     /// Returns an object; `None` if it is absent, or this account may not read it.
-    async fn get_if_visible<T: DeserializeOwned>(&self, path: &str, name: &str) -> Result<Option<T>, Error> {
+    pub(super) async fn get_if_visible<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        name: &str,
+    ) -> Result<Option<T>, Error> {
         match get(&self.client, path, name).await {
             Err(Error::Api(status)) if status.code == NOT_FOUND || REFUSED.contains(&status.code) => Ok(None),
             response => response.map(Some),
