@@ -205,7 +205,9 @@ def break_all(trial: Trial) -> str:
     release.kubectl("delete", "pod", "norn-ingester-0", "norn-ingester-1", "--force")
     wait_until("all pods crash", lambda: crash(3), 180)
     began = time.monotonic()
-    change(trial, {})
+    # The --wait of Helm 4 fails at once beside two crashing pods, although it has applied the revert.
+    release.apply_mistake({})
+    release.wait_for_rollout()
     return f"the revert healed in {time.monotonic() - began:.0f} s"
 
 

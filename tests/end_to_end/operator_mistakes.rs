@@ -233,9 +233,10 @@ fn run_preflight(dir: &Path, api: &KubeApi, file: &str, ready: &[&str]) -> (bool
     }
     let planned = json!({"namespace": "n", "name": "ingester", "templateHash": "new", "replicas": 3});
     let mut command = norn_command();
-    command.args(["doctor", "--skip=credentials", "--warn-only=replicas", "--kubernetes.kubeconfig=kube"]);
-    command.args(["--config.file", file]).env("NORN_PLANNED_INGESTERS", planned.to_string());
-    let output = command.current_dir(dir).output().expect("it runs");
+    command.args(["doctor", "--skip=credentials", "--warn-only=replicas", "--kubernetes.kubeconfig=../kube"]);
+    command.arg(format!("--config.file=../{file}")).env("NORN_PLANNED_INGESTERS", planned.to_string());
+    // In `dir`, a command would find the key of `norn cluster`, which a pod lacks.
+    let output = command.current_dir(dir.join("data")).output().expect("it runs");
     (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 

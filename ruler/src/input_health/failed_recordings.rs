@@ -9,7 +9,7 @@
 //!
 //! A failure also keeps its start when an edit moves the rule, and by the group's progress through a restart of all rulers.
 
-pub(crate) mod readers;
+mod readers;
 
 use std::collections::HashMap;
 use std::convert::Infallible;

@@ -15,13 +15,13 @@ type GroupRule<'a> = (&'a LoadedGroup, usize);
 
 /// When a failed recording rule had its last result, and from when a reader lacks input for that reason.
 #[derive(Clone, Copy)]
-pub(crate) struct InputLoss {
+pub(super) struct InputLoss {
     pub(super) last_result_ms: TimestampMs,
     pub(super) missing_ms: TimestampMs,
 }
 
 /// Returns the alerting rules that depend on failed recording rules, each with its earliest loss of input.
-pub(crate) fn find_alerting_readers(
+pub(super) fn find_alerting_readers(
     groups: &[Arc<LoadedGroup>],
     failures: &HashMap<RulePosition, TimestampMs>,
     lookback_ms: i64,
