@@ -44,6 +44,7 @@ use crate::status::alarms::FiringAlarms;
 use crate::status::entry_check;
 use crate::status::overview::ClusterOverview;
 use crate::status::pages::{AllRules, AllTargets, ListAlertmanagers};
+use crate::status::recorded_drops;
 use crate::status::rules::RulersPort;
 use crate::status::targets::ScrapersPort;
 use crate::status::usage_of_cluster::AnyUsage;
@@ -320,6 +321,12 @@ impl QuerierRole {
         let shutdown = self.context.shutdown();
         self.context.spawn("blocked queries", async move {
             shutdown.run_until_cancelled(following).await;
+            Ok::<(), Infallible>(())
+        });
+        let extending = recorded_drops::follow(Arc::clone(&self.clusters), self.rulers());
+        let shutdown = self.context.shutdown();
+        self.context.spawn("recorded series without input", async move {
+            shutdown.run_until_cancelled(extending).await;
             Ok::<(), Infallible>(())
         });
         let listing = Arc::clone(&self.alarms).run(self.config.global.querier_mode, self.context.shutdown());

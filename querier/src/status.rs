@@ -6,6 +6,7 @@ pub(crate) mod entry_check;
 mod limits;
 pub(crate) mod overview;
 pub(crate) mod pages;
+pub(crate) mod recorded_drops;
 mod reports;
 pub(crate) mod retention;
 pub(crate) mod rules;

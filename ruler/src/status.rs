@@ -259,11 +259,13 @@ impl SharedStatus {
         });
     }
 
-    /// Returns the rules that need dropped series, by their indexes, each with the warning that says so.
-    pub(crate) fn list_drop_warnings(&self) -> Vec<(usize, String)> {
-        let progress = self.0.lock();
-        let rules = progress.status.rules.iter().enumerate();
-        rules.filter_map(|(index, rule)| Some((index, rule.find_drop_warning()?.to_owned()))).collect()
+    /// Describes the first alerting rule that needs dropped series.
+    pub(crate) fn describe_dropped_input(&self) -> Option<String> {
+        let GroupStatus { name, rules, .. } = &self.0.lock().status;
+        let mut alerting = rules.iter().filter(|status| matches!(status.rule, RuleConfig::Alerting(_)));
+        alerting.find_map(|status| {
+            Some(format!("rule {} of group {name}: {}", status.rule.name(), status.find_drop_warning()?))
+        })
     }
 
     pub(crate) fn note_missing_metrics(&self, index: usize, metrics: Option<Vec<String>>) {

@@ -18,6 +18,9 @@ groups:
       - {record: "queue:depth", expr: "sum(queue_depth)"}
       - {alert: QueueFull, expr: "queue:depth > 0"}
       - {alert: Errors, expr: "errors_total > 0"}
+      - {alert: Rare, expr: 'rare_total{namespace="old"} > 0'}
+      - {record: "team:total", expr: "sum by (namespace) (by_team)"}
+      - {alert: OfProd, expr: 'team:total{namespace="prod"} > 0'}
       - {alert: Busy, expr: "busy > 5"}
 "#;
 const EXPOSED: &str = "queue_depth{n=\"1\"} 1\nqueue_depth{n=\"2\"} 1\nbusy 1\njunk 1\n";
@@ -151,6 +154,15 @@ async fn an_entry_drops_scrapes_and_pushes_until_it_is_removed_and_nobody_misses
         }
     })
     .await;
+    until("the warning for the recorded series at the hub", async || {
+        let [warnings, _] = list_notices(&hub.api(), "queue:depth").await;
+        if warnings.to_string().contains("queue:depth: its rule lacks input: too costly") {
+            Ok(())
+        } else {
+            Err(warnings.to_string())
+        }
+    })
+    .await;
     assert!(api.own_metric("norn_scrape_dropped_series_samples_total").await >= 3);
 
     // This entry names no metric, so only the series show that the rule loses some.
@@ -200,6 +212,16 @@ async fn the_check_names_the_savings_and_every_reader_also_through_a_hub() {
         assert!(code == Some(1) && text.contains(r#"rule "Errors""#), "a metric without series: {text}");
         let (code, text) = shop.check(api.url(), &["junk"], more);
         assert!(code == Some(0) && text.contains("shop 1 "), "{text}");
+        let (code, text) =
+            shop.check(api.url(), &[r#"{namespace="old"}"#, r#"by_team{namespace="dev"}"#], more);
+        assert!(
+            code == Some(1)
+                && text.contains("Rare")
+                && text.contains("team:total")
+                && !text.contains("OfProd"),
+            "{text}"
+        );
+        assert_eq!(shop.check(api.url(), &["junk"], &[more, &["--within=30d"]].concat()).0, Some(2));
         assert_eq!(shop.check(api.url(), &["up"], more).0, Some(2));
 
         let usage = api.data("/api/v1/status/usage", &[("clusters", "eu")]).await.expect("the usage");

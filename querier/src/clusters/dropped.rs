@@ -1,13 +1,26 @@
 //! Finds the entries of `norn.dropped_series` that concern a selector, in the own cluster and in those that announce theirs.
 
+use std::sync::Arc;
+
 use api::FoundDrop;
-use drops::{DropEntry, Overlap};
+use drops::{DropEntry, DropList, Overlap};
 use model::Matcher;
 
 use super::ClusterSet;
 use crate::sources::KnownCluster;
 
 impl ClusterSet {
+    /// Returns the lists that other clusters have announced, unless they are empty.
+    pub(crate) fn list_remote_drops(&self) -> Vec<Arc<DropList>> {
+        let mut lists = Vec::new();
+        for entry in self.entries().iter() {
+            let clusters = entry.status().borrow().clusters.clone().unwrap_or_default();
+            lists.extend(clusters.iter().map(|known| Arc::clone(&known.dropped_series)));
+        }
+        lists.retain(|list| !list.entries().is_empty());
+        lists
+    }
+
     /// Returns the entries of the clusters that `list_names` names, or of all if it names none. It is called only if there is an entry.
     pub(super) fn find_drops_in(
         &self,

@@ -123,8 +123,9 @@ impl ClusterList {
 
     /// Replaces the own cluster's `norn.dropped_series`, of which queries warn.
     pub fn set_dropped_series(&self, list: Arc<drops::DropList>) {
-        if let Some(own) = &self.clusters.own {
-            *own.dropped_series.write() = list;
+        if let Some(own) = self.clusters.own.as_ref().filter(|own| **own.configured_drops.borrow() != *list) {
+            *own.dropped_series.write() = Arc::clone(&list);
+            own.configured_drops.send_replace(list);
         }
     }
 

@@ -13,7 +13,7 @@ use model::{Matcher, TimeRange, TimestampMs};
 use parking_lot::RwLock;
 use session::{KnownState, UnknownState, WhenKnown};
 use storage::{LabelRequest, Queryable as _, StorageError};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -92,6 +92,9 @@ pub(crate) struct OwnCluster {
     now_ms: fn() -> TimestampMs,
     scanned: RwLock<ScannedLabels>,
     pub(crate) scrapes: ScrapeWatch,
+    /// What the configuration lists.
+    pub(crate) configured_drops: watch::Sender<Arc<DropList>>,
+    /// Those entries, and further ones for the recorded series whose input is dropped.
     pub(crate) dropped_series: RwLock<Arc<DropList>>,
     /// Notified when a rule has got no answer, so that a shard may be down.
     pub(crate) suspected: Notify,
@@ -109,6 +112,7 @@ impl OwnCluster {
             now_ms,
             scanned: RwLock::default(),
             scrapes: ScrapeWatch::default(),
+            configured_drops: watch::Sender::default(),
             dropped_series: RwLock::default(),
             suspected: Notify::new(),
         }

@@ -67,7 +67,7 @@ const INLINE_PACK_BYTES_MAX: usize = 32 << 10;
 /// Maximum number of frames of one result that are compressed at a time.
 const PACKS_IN_FLIGHT_MAX: usize = 4;
 
-/// The reader that usage names for all calls here.
+/// The reader that usage names for the calls that do not say whom they are for.
 const READER: &str = "querier of another cluster";
 
 /// gRPC service for the queriers of other clusters.
@@ -88,6 +88,19 @@ type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 fn refused(error: &ApiError) -> Status {
     status(error.kind(), error.to_string())
+}
+
+/// Returns what usage calls the sender of a query.
+fn name_reader(scope: Option<&Scope>) -> String {
+    match scope.and_then(|scope| scope.query.as_ref()) {
+        Some(query) if !query.rule_group.is_empty() => {
+            format!("rule group {} of another cluster", query.rule_group)
+        }
+        Some(query) if !query.dashboard.is_empty() => {
+            format!("dashboard {} through another cluster", query.dashboard)
+        }
+        _ => READER.to_owned(),
+    }
 }
 
 fn missing(what: &str) -> Status {
@@ -221,7 +234,7 @@ impl ClustersService {
     ) -> Result<ResponseStream<SelectPart>, Status> {
         let WireSelectRequest { scope, select } = request;
         let request = select_request(&select.ok_or_else(|| missing("what to select"))?).await?;
-        self.queries.note_usage(&Caller::UNRESTRICTED, READER, [&request.matchers]);
+        self.queries.note_usage(&Caller::UNRESTRICTED, &name_reader(scope.as_ref()), [&request.matchers]);
         let run = |view: Arc<FanOut>, engine: Engine| {
             let request = &request;
             async move { view.select_parts(request, &engine.query_memory()).await }
@@ -236,7 +249,7 @@ impl ClustersService {
         class: watch::Sender<QueryClass>,
     ) -> Result<ResponseStream<EvaluatePart>, Status> {
         let EvaluateRequest { scope, fragment } = request;
-        let observer = self.queries.usage_observer(&Caller::UNRESTRICTED, READER);
+        let observer = self.queries.usage_observer(&Caller::UNRESTRICTED, &name_reader(scope.as_ref()));
         let run = |view: Arc<FanOut>, engine: Engine| {
             let engine =
                 engine.observed(observer.clone()).with_external_names(self.clusters.external_names());

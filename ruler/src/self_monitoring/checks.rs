@@ -9,7 +9,6 @@ use model::{NodeId, TimestampMs};
 use proto::timers::RULES_ALARM_DELAY;
 use session::AlarmCheck;
 
-use super::dropped_input;
 use crate::groups::GroupWorkers;
 use crate::status::GroupProblem;
 
@@ -22,6 +21,7 @@ const ALARMED_ABSENCE: Duration = Duration::from_millis(Alarm::OUTAGE_ALARM_DELA
 struct GroupProblems {
     stalled: Vec<String>,
     failing: Vec<String>,
+    without_input: Vec<String>,
     /// Whether a group may still have a problem that its former ruler, or this one before a restart, has reported.
     is_undecided: bool,
 }
@@ -62,7 +62,7 @@ pub(crate) async fn run(groups: &GroupWorkers) -> Infallible {
         let problems = find_problems(groups, &state, node);
         problems.report(&problems.stalled, &mut stalled);
         problems.report(&problems.failing, &mut failing);
-        problems.report(dropped_input::describe(groups).as_slice(), &mut dropped);
+        problems.report(&problems.without_input, &mut dropped);
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
@@ -91,6 +91,7 @@ fn find_problems(groups: &GroupWorkers, state: &ControlState, node: Option<NodeI
             continue;
         }
         problems.is_undecided |= status.is_undecided();
+        problems.without_input.extend(status.describe_dropped_input());
         match status.problem(now) {
             Some(GroupProblem::Stalled(text)) => problems.stalled.push(text),
             Some(GroupProblem::Failing(text)) => problems.failing.push(text),

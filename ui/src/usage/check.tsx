@@ -7,7 +7,7 @@ import { useState } from 'react';
 import { ask } from '../api';
 import { ago, count, time } from '../format';
 import { Answered, Card, DataTable, Notice, Yaml } from '../parts';
-import { precise } from '../query/units';
+import { brief } from '../query/units';
 
 export interface Read {
   lastRead: string;
@@ -120,7 +120,7 @@ function CheckResult({ of }: { of: Checked }) {
         columns={[
           { title: 'Team', cell: (one) => one.team || `(without ${of.teamLabel})`, sort: (one) => one.team },
           { title: 'Series saved', isNumber: true, cell: (one) => count(one.series), sort: (one) => one.series },
-          { title: 'Samples saved a second', isNumber: true, cell: (one) => precise(one.samplesPerSecond, 'none'), sort: (one) => one.samplesPerSecond },
+          { title: 'Samples saved a second', isNumber: true, cell: (one) => brief(one.samplesPerSecond, 'none'), sort: (one) => one.samplesPerSecond },
         ]}
       />
     </div>

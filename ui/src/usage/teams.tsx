@@ -12,7 +12,7 @@ import { Canvas } from '../query/canvas';
 import { type Choice, drawnOf, Legend, Swatch } from '../query/legend';
 import { type Line, linesOf, type Span } from '../query/lines';
 import type { Drawing, Pointed } from '../query/plot';
-import { precise } from '../query/units';
+import { brief, precise } from '../query/units';
 import { countBy, growth, inspect } from './growth';
 
 const RANGES = ['15m', '1h', '6h', '1d', '1w', '30d'];
@@ -114,7 +114,7 @@ function TeamCards({ history, figure, chosen, onChoose }: { history: History; fi
             { title: 'Team', cell: choose, sort: (one) => one.name },
             { title: 'Series', isNumber: true, cell: (one) => count(one.now), sort: (one) => one.now },
             growth(),
-            { title: 'Samples a second', isNumber: true, cell: (one) => precise(one.samples, 'none'), sort: (one) => one.samples },
+            { title: 'Samples a second', isNumber: true, cell: (one) => brief(one.samples, 'none'), sort: (one) => one.samples },
           ]}
         />
       </Card>

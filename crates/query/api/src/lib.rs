@@ -45,6 +45,7 @@ pub use sources::{
     RuleKind, RulesSource, SeriesLimits, ShardStatus, Steps, TargetFilter, TargetMetadata, Targets,
     TargetsMetadata, TargetsSource, UnappliedSetting, UsageSource, ViewSource, own_rules, own_targets,
 };
+pub use status::usage::recorded::list_recorded_losses;
 
 /// The warning that says that a `limit` cut a result; ports that cut results use the same text.
 pub const TRUNCATED: &str = "results truncated due to limit";

@@ -318,9 +318,13 @@ impl Queries {
         tracked.report.reads = view.reads();
         result.warnings.extend(view.warnings());
         let is_rule = context.admission().reader() == ReaderClass::Rule;
-        let least = if is_rule { Overlap::Possible } else { Overlap::SameMetric };
+        let (least, least_warned) = if is_rule {
+            (Overlap::Possible, Overlap::SameMetric)
+        } else {
+            (Overlap::SameMetric, Overlap::Asked)
+        };
         let drops = selectors.find_drops(views, context.read_scope(), least);
-        dropped::add_notices(&drops, &mut result);
+        dropped::add_notices(&drops, least_warned, &mut result);
         if is_rule {
             result.warnings.splice(..0, self.lost_inputs.find(&drops, &*view, self.now_ms()).await);
         }

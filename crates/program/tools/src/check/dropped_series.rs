@@ -4,6 +4,7 @@
 
 use std::io::{self, Write};
 
+use anyhow::Context as _;
 use serde::Deserialize;
 use serde_json::Value;
 use server::client::ServerAddress;
@@ -18,6 +19,16 @@ const LOCATIONS: [&str; 3] = [
     "/prometheusConfig/norn/dropped_series",
     "/norn/prometheusConfig/norn/dropped_series",
 ];
+
+/// An entry, as strict as a reload is.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FileEntry {
+    r#match: String,
+    reason: String,
+    #[serde(rename = "preview")]
+    _preview: Option<bool>,
+}
 
 #[derive(Deserialize)]
 struct CheckResponse {
@@ -92,9 +103,13 @@ fn read_selectors(flags: &CheckDroppedFlags) -> anyhow::Result<Vec<String>> {
         "it has no list norn.dropped_series: name the configuration file or the chart's values"
     );
     let entries = lists.into_iter().filter_map(Value::as_array).flatten().enumerate();
-    let read = |(index, entry): (usize, &Value)| match entry["match"].as_str() {
-        Some(selector) => Ok(selector.to_owned()),
-        None => anyhow::bail!("norn.dropped_series[{index}].match: missing: write a selector in quotes"),
+    let read = |(index, entry): (usize, &Value)| {
+        let entry = FileEntry::deserialize(entry).with_context(|| format!("norn.dropped_series[{index}]"))?;
+        anyhow::ensure!(
+            !entry.reason.trim().is_empty(),
+            "norn.dropped_series[{index}].reason: missing: say why"
+        );
+        Ok(entry.r#match)
     };
     entries.map(read).collect()
 }

@@ -173,7 +173,7 @@ pub struct CheckDroppedFlags {
     /// Cluster that the list is for [default: that of the querier]
     #[arg(long = "cluster", value_name = "NAME")]
     pub(crate) cluster: Option<String>,
-    /// Ignore those who have not read for this long, such as 30d [default: none is ignored]
+    /// Ignore those who have not read for this long, such as 30d, and exit with 2 if reads were counted for less [default: none is ignored]
     #[arg(long = "within", value_name = "DURATION")]
     pub(crate) within: Option<String>,
     #[command(flatten)]

@@ -3,8 +3,8 @@
 //! | the selector | a query gets | a rule gets |
 //! |---|---|---|
 //! | names all by which an entry chooses | a warning | a warning |
-//! | names only the entry's metric | an info | a warning, while a series of both had a sample in the last hour |
-//! | merely could match | nothing | the same |
+//! | names only the entry's metric | an info | a warning |
+//! | merely could match | nothing | a warning, while a series of both had a sample in the last hour |
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -101,19 +101,18 @@ impl SelectedDrop {
     }
 }
 
-/// Adds the warnings and the info that need no lookup.
-pub(super) fn add_notices(found: &[SelectedDrop], result: &mut QueryResult) {
-    let with =
-        |overlap| found.iter().filter(move |one| one.drop.overlap == overlap).map(SelectedDrop::describe);
+/// Adds a warning for the overlaps that go at least as far as `least`, and an info for a lesser one that names the metric.
+pub(super) fn add_notices(found: &[SelectedDrop], least: Overlap, result: &mut QueryResult) {
     let mut warnings = Vec::new();
-    for warning in with(Overlap::Asked) {
+    for warning in found.iter().filter(|one| one.drop.overlap >= least).map(SelectedDrop::describe) {
         if warnings.len() < WARNINGS_MAX && !warnings.contains(&warning) {
             warnings.push(warning);
         }
     }
     // First, since a rule's status keeps only some warnings.
     result.warnings.splice(..0, warnings);
-    result.infos.extend(with(Overlap::SameMetric).next());
+    let lesser = found.iter().find(|one| (Overlap::SameMetric..least).contains(&one.drop.overlap));
+    result.infos.extend(lesser.map(SelectedDrop::describe));
 }
 
 /// Remembers which rules have lost series to entries that they do not name.
@@ -132,7 +131,7 @@ impl LostInputs {
         view: &dyn Queryable,
         now_ms: TimestampMs,
     ) -> Option<String> {
-        if found.is_empty() || found.iter().any(|one| one.drop.overlap == Overlap::Asked) {
+        if found.is_empty() || found.iter().any(|one| one.drop.overlap > Overlap::Possible) {
             return None;
         }
         let selectors: Vec<Vec<Matcher>> = found.iter().map(SelectedDrop::join_selectors).collect();

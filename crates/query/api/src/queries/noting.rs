@@ -17,7 +17,7 @@ const IGNORE_USAGE_LABEL: &str = "__ignore_usage__";
 
 impl Queries {
     /// Returns what notes the selects of a caller; `None` when usage is not counted. `way` says how it reads, such as `rule`.
-    pub fn usage_observer(&self, caller: &Caller, way: &'static str) -> Option<SelectObserver> {
+    pub fn usage_observer(&self, caller: &Caller, way: &str) -> Option<SelectObserver> {
         let log = Arc::clone(self.ports.usage.as_ref()?);
         let now_ms = self.ports.now_ms;
         let caller = caller.clone();
@@ -43,7 +43,7 @@ impl Queries {
     pub fn note_usage<'a>(
         &self,
         caller: &Caller,
-        way: &'static str,
+        way: &str,
         selectors: impl IntoIterator<Item = &'a Vec<Matcher>>,
     ) {
         if let Some(SelectObserver(observe)) = self.usage_observer(caller, way) {
@@ -52,7 +52,7 @@ impl Queries {
     }
 
     /// Notes the selectors of a list of labels or series that name their metrics, since a dashboard's variables need those.
-    pub fn note_listing(&self, caller: &Caller, way: &'static str, selectors: &[Vec<Matcher>]) {
+    pub fn note_listing(&self, caller: &Caller, way: &str, selectors: &[Vec<Matcher>]) {
         self.note_usage(caller, way, selectors.iter().filter(|selector| drops::names_metrics(selector)));
     }
 }

@@ -2,9 +2,12 @@
 //!
 //! `teams` has the cost over time. `report` lists the metrics of one cluster, and `check` says what dropping some series would do.
 //! Both learn from `readers` who needs a metric: `rules` by their expressions, and all others by the usage state.
+//! `outputs` says which results of a rule a loss reaches, for the check and for the warnings about `recorded` series.
 
 pub(crate) mod check;
+mod outputs;
 mod readers;
+pub(crate) mod recorded;
 pub(crate) mod report;
 mod rules;
 pub(crate) mod teams;

@@ -13,6 +13,7 @@ use model::{LabelSet, Matcher, Samples, TimeRange, TimestampMs};
 use serde::Serialize;
 use storage::{Queryable, SeriesSet, StorageError};
 
+use super::format_selector;
 use super::readers::{OtherReaders, ReaderEvidence, ShownRead, compute};
 use super::rules::ReadingRule;
 use crate::ApiError;
@@ -107,7 +108,7 @@ impl DropCheck {
         self.evidence.scope.caller.own().restrict(&mut selector);
         let mut metrics = BTreeSet::from_iter(self.evidence.list_metrics(api, &selector).await?);
         if metrics.is_empty() {
-            self.notes.push(format!("{} matches no series of the last hour", entry.text));
+            self.notes.push(format!("{} matches no series of the last hour in this cluster", entry.text));
         }
         // A counter of errors may have no series yet, and still an alert.
         if let Some(naming) = selector.iter().find(|one| drops::names_metrics(std::slice::from_ref(one))) {
@@ -116,6 +117,8 @@ impl DropCheck {
             let is_match =
                 |metric: &&str| selector.iter().all(|one| *one.name != *METRIC_NAME || one.matches(metric));
             metrics.extend(named.into_iter().filter(is_match).map(str::to_owned));
+        } else {
+            metrics.extend(self.evidence.rules.list_asked_metrics(&selector).map(str::to_owned));
         }
         for metric in metrics.into_iter().filter(|metric| !drops::is_protected(metric)) {
             if self.evidence.rules.records(&metric) {
@@ -171,6 +174,9 @@ impl DropCheck {
                 unnoted.map(|metric| format!("the name of {metric} is too long to note its readers")),
             );
         }
+        if self.evidence.is_younger_than_asked() {
+            unknown.push("reads have been counted for less than the time in within".to_owned());
+        }
         let (rules, readers) = self.find_losses(&others);
         let since = self.evidence.since_ms();
         json.serialize(&CheckJson {
@@ -191,17 +197,25 @@ impl DropCheck {
         let index = &self.evidence.rules;
         let mut rules = BTreeMap::<usize, Loss<'a, &ReadingRule>>::new();
         let mut readers = BTreeMap::<(&str, &str), Loss<'a, ShownRead<'a>>>::new();
-        let dropped =
-            self.dropped.iter().flat_map(|(metric, all)| all.iter().map(move |one| (metric.as_str(), one)));
-        let mut lost: VecDeque<(&str, &Vec<Matcher>)> = dropped.collect();
+        let dropped = self
+            .dropped
+            .iter()
+            .flat_map(|(metric, all)| all.iter().map(move |one| (metric.as_str(), one.clone())));
+        let mut lost: VecDeque<(&str, Vec<Matcher>)> = dropped.collect();
+        let mut followed = BTreeSet::new();
         while let Some((metric, series)) = lost.pop_front() {
-            for position in index.find_readers(metric, series) {
-                let rule = &index.rules[position];
-                let loss = rules.entry(position).or_insert_with(|| {
-                    lost.extend(rule.output.as_ref().map(|output| (rule.name.as_str(), output)));
-                    Loss { loser: rule, metrics: BTreeSet::new() }
-                });
-                loss.metrics.insert(metric);
+            let series = &series;
+            for input in index.find_inputs(metric, series) {
+                let rule = &index.rules[input.rule];
+                rules
+                    .entry(input.rule)
+                    .or_insert(Loss { loser: rule, metrics: BTreeSet::new() })
+                    .metrics
+                    .insert(metric);
+                let changed = index
+                    .find_changed(input, series)
+                    .filter(|changed| followed.insert(format_selector(changed)));
+                lost.extend(changed.map(|changed| (rule.name.as_str(), changed)));
             }
             for read in others.find_by_name(metric).into_iter().chain(others.find_by_labels(metric, series)) {
                 let loss = readers

@@ -144,6 +144,13 @@ impl ReaderEvidence {
         Some(self.state.as_ref()?.since_ms().unwrap_or(self.now_ms).max(self.from_ms))
     }
 
+    /// Returns whether `within` reaches back to before reads were counted.
+    pub(super) fn is_younger_than_asked(&self) -> bool {
+        // The start of `within` has been moved back to that of its day.
+        self.from_ms > TimestampMs::ZERO
+            && self.since_ms().is_some_and(|since_ms| since_ms >= self.from_ms + DAY_MS)
+    }
+
     /// Indexes the reads. CPU-bound.
     pub(super) fn index(&self) -> OtherReaders<'_> {
         OtherReaders {

@@ -112,7 +112,13 @@ pub(crate) async fn report(api: Arc<QueryApi>, params: Params) -> Result<ApiResp
         let is_implied = |matcher: &Matcher| *matcher.name == *METRIC_NAME || selector.contains(matcher);
         drops.any(|entry| !entry.is_preview && entry.matchers.iter().all(is_implied))
     };
-    let dropped = metrics.iter().map(|metric| &metric.name).filter(is_dropped).cloned().collect();
+    let dropped = metrics
+        .iter()
+        .map(|metric| &metric.name)
+        .filter(|name| !evidence.rules.records(name))
+        .filter(is_dropped)
+        .cloned()
+        .collect();
     let report = UsageReport { evidence, since_ms, metrics, dropped, series };
     // Compiling and matching patterns may take long, whatever the size of the response.
     Ok(ApiResponse::new(LIMIT_MAX, move |json| report.write(json)))

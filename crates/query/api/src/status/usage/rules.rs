@@ -1,13 +1,15 @@
 //! What the rules of a cluster read, by their expressions. That is known also of a rule that has never been evaluated. Pure.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use drops::Overlap;
 use model::Matcher;
 use model::labels::METRIC_NAME;
 use promql::ParserOptions;
 use promql::ast::NodeKind;
 use serde::Serialize;
 
+use super::outputs::{KeptLabels, trace_selectors};
 use crate::sources::{Rule, RuleGroup, RuleKind};
 
 /// A rule, as responses name it.
@@ -18,17 +20,24 @@ pub(super) struct ReadingRule {
     pub(super) name: String,
     #[serde(rename = "type")]
     kind: &'static str,
-    /// The name and the fixed labels of its results, if it records any.
+    /// The fixed labels of its results, if it records any.
     #[serde(skip)]
-    pub(super) output: Option<Vec<Matcher>>,
+    recorded_labels: Option<BTreeMap<String, String>>,
+}
+
+/// A selector of a rule.
+pub(super) struct RuleInput {
+    /// The position of its rule.
+    pub(super) rule: usize,
+    matchers: Vec<Matcher>,
+    kept: KeptLabels,
 }
 
 /// The selectors of some rules, by the metrics that they read.
 #[derive(Default)]
 pub(super) struct RuleIndex {
     pub(super) rules: Vec<ReadingRule>,
-    /// Each with the position of its rule.
-    selectors: Vec<(usize, Vec<Matcher>)>,
+    selectors: Vec<RuleInput>,
     by_metric: HashMap<String, Vec<usize>>,
     with_pattern: Vec<usize>,
     /// The selectors that name no metric. They count only for the metrics that [`RuleIndex::add_metrics`] gives them.
@@ -52,10 +61,6 @@ impl RuleIndex {
                         .push(format!("the expression of the rule {} cannot be parsed", rule.name)),
                 }
                 let is_recording = rule.kind == RuleKind::Recording;
-                let labels =
-                    rule.labels.iter().map(|(name, value)| Matcher::equal(name.as_str(), value.as_str()));
-                let output = is_recording
-                    .then(|| labels.chain([Matcher::equal(METRIC_NAME, rule.name.as_str())]).collect());
                 index.recorded.extend(is_recording.then(|| rule.name.clone()));
                 let kind = if is_recording { "recording" } else { "alerting" };
                 index.rules.push(ReadingRule {
@@ -63,7 +68,7 @@ impl RuleIndex {
                     group: group.name.clone(),
                     name: rule.name.clone(),
                     kind,
-                    output,
+                    recorded_labels: is_recording.then(|| rule.labels.clone()),
                 });
             }
         }
@@ -71,7 +76,7 @@ impl RuleIndex {
     }
 
     /// Adds a selector of the rule that is pushed next.
-    fn add_selector(&mut self, selector: Vec<Matcher>) {
+    fn add_selector(&mut self, (selector, kept): (Vec<Matcher>, KeptLabels)) {
         let position = self.selectors.len();
         let naming = selector.iter().find(|matcher| drops::names_metrics(std::slice::from_ref(matcher)));
         match naming.map(Matcher::literal_values) {
@@ -79,12 +84,15 @@ impl RuleIndex {
             Some(None) => self.with_pattern.push(position),
             None => self.without_name.push(position),
         }
-        self.selectors.push((self.rules.len(), selector));
+        self.selectors.push(RuleInput { rule: self.rules.len(), matchers: selector, kept });
     }
 
     /// Returns the selectors that name no metric, with their positions.
     pub(super) fn list_without_name(&self) -> Vec<(usize, Vec<Matcher>)> {
-        self.without_name.iter().map(|position| (*position, self.selectors[*position].1.clone())).collect()
+        self.without_name
+            .iter()
+            .map(|position| (*position, self.selectors[*position].matchers.clone()))
+            .collect()
     }
 
     /// Notes the metrics that a selector reads.
@@ -102,23 +110,41 @@ impl RuleIndex {
         self.recorded.contains(metric)
     }
 
-    /// Returns the positions of the rules that may read those series of a metric that match a selector.
-    pub(super) fn find_readers(&self, metric: &str, series: &[Matcher]) -> BTreeSet<usize> {
-        let candidates = self.by_metric.get(metric).into_iter().flatten().chain(&self.with_pattern);
-        let reads = |selector: &[Matcher]| {
-            selector.iter().all(|matcher| *matcher.name != *METRIC_NAME || matcher.matches(metric))
-                && drops::may_share_series(selector, series)
+    /// Returns the metrics of which a rule asks for the series of an entry by their labels.
+    pub(super) fn list_asked_metrics(&self, entry: &[Matcher]) -> impl Iterator<Item = &str> {
+        let asks = move |position: &usize| {
+            drops::find_overlap(&self.selectors[*position].matchers, entry) == Some(Overlap::Asked)
         };
-        candidates
-            .map(|position| &self.selectors[*position])
-            .filter(|(_, selector)| reads(selector))
-            .map(|(rule, _)| *rule)
-            .collect()
+        self.by_metric
+            .iter()
+            .filter(move |(_, positions)| positions.iter().any(asks))
+            .map(|(metric, _)| metric.as_str())
+    }
+
+    /// Returns the selectors that may read those series of a metric that match `series`.
+    pub(super) fn find_inputs(&self, metric: &str, series: &[Matcher]) -> Vec<&RuleInput> {
+        let candidates = self.by_metric.get(metric).into_iter().flatten().chain(&self.with_pattern);
+        let reads = |input: &&RuleInput| {
+            input.matchers.iter().all(|matcher| *matcher.name != *METRIC_NAME || matcher.matches(metric))
+                && drops::may_share_series(&input.matchers, series)
+        };
+        candidates.map(|position| &self.selectors[*position]).filter(reads).collect()
+    }
+
+    /// Returns the positions of the rules with such a selector.
+    pub(super) fn find_readers(&self, metric: &str, series: &[Matcher]) -> BTreeSet<usize> {
+        self.find_inputs(metric, series).into_iter().map(|input| input.rule).collect()
+    }
+
+    /// Returns the selector of the recorded series that may change when an input loses some series; `None` for an alerting rule.
+    pub(super) fn find_changed(&self, input: &RuleInput, lost: &[Matcher]) -> Option<Vec<Matcher>> {
+        let rule = &self.rules[input.rule];
+        Some(input.kept.find_changed(&rule.name, rule.recorded_labels.as_ref()?, lost))
     }
 }
 
 /// Returns all that a rule may select; `None` if its expression cannot be parsed.
-fn list_selectors(rule: &Rule) -> Option<Vec<Vec<Matcher>>> {
+fn list_selectors(rule: &Rule) -> Option<Vec<(Vec<Matcher>, KeptLabels)>> {
     let expr = promql::parse_with(&rule.query, ParserOptions::everything()).ok()?;
     let mut metrics = BTreeSet::new();
     if expr
@@ -136,8 +162,9 @@ fn list_selectors(rule: &Rule) -> Option<Vec<Vec<Matcher>>> {
         let is_separator = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_' && letter != ':';
         metrics.extend(templates.flat_map(|text| text.split(is_separator)).filter(|word| !word.is_empty()));
     }
-    let named = metrics.into_iter().map(|metric| vec![Matcher::equal(METRIC_NAME, metric)]);
-    Some(expr.selectors().map(<[_]>::to_vec).chain(named).collect())
+    let named =
+        metrics.into_iter().map(|metric| (vec![Matcher::equal(METRIC_NAME, metric)], KeptLabels::NONE));
+    Some(trace_selectors(&expr).into_iter().chain(named).collect())
 }
 
 #[cfg(test)]
