@@ -8,7 +8,7 @@ import unittest
 from pathlib import Path
 
 import yaml  # type: ignore[import-untyped, unused-ignore]
-from rendering import BUCKET, CHART, LAST_CHART, RELEASED, SPOKE, Release, Tree, parse_values, preset, read, read_commands
+from rendering import BUCKET, CHART, LAST_CHART, RELEASED, SPOKE, Release, Tree, merged, parse_values, preset, read, read_commands
 
 # Finds the kind and the name of a lookup.
 LOOKUP = re.compile(r'lookup "[\w/]+" "(\w+)" \S+ ("[\w-]*"|[$.]\w+|\((?:[^()]|\([^()]*\))*\))')
@@ -100,8 +100,9 @@ class Upgrade(unittest.TestCase):
             before = Release(*values, chart=self.old)
             after = self.upgrade(before, *values)
             self.assert_applies(before, after)
-            for name in ("norn.yml", "objstore.yml"):
-                self.assertEqual(after.file(name), before.file(name))
+            self.assertEqual(after.file("objstore.yml"), before.file("objstore.yml"))
+            # In the last release, usage was off without the key.
+            self.assertEqual(after.file("norn.yml"), merged({"norn": {"usage": False}}, before.file("norn.yml")))
 
     def test_a_default_request_gives_way_to_a_lower_limit(self) -> None:
         cases: list[tuple[Tree, Tree]] = [
@@ -249,7 +250,7 @@ class Upgrade(unittest.TestCase):
     def test_blocks_get_half_of_a_new_store(self) -> None:
         cases: list[tuple[Tree, list[str], str | None]] = [
             ({}, [f"{10 << 30}B"], None),
-            ({"mode": "standalone"}, [f"{10 << 30}B"], None),
+            ({"mode": "single"}, [f"{10 << 30}B"], None),
             ({"minio": {"size": "1.5T"}}, ["750000000000B"], None),
             ({"minio": {"size": 8_000_000_000}}, ["4000000000B"], None),
             ({"retention": {"size": "10Gi"}}, [f"{10 << 30}B"], "10GiB"),

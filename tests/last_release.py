@@ -80,7 +80,9 @@ CORRECTIONS = [
         "a size limit outlasted its setting",
     ),
     *(
-        Correction("charts/test_upgrade.py", f"def test_{name}", f"def skip_{name}", "the size limit of MinIO depended on the tool")
+        Correction(
+            "charts/test_upgrade.py", f"def test_{name}", f"def skip_{name}", "the size limit of MinIO depended on the tool"
+        )
         for name in ("the_size_limit_of_the_store_follows", "blocks_get_half", "a_store_without_a_size_limit")
     ),
     Correction(
@@ -96,7 +98,10 @@ CORRECTIONS = [
         "an ingress published a Norn without credentials",
     ),
     Correction(
-        "charts/test_hooks.py", '["norn-preflight"]["rules"], ', '["norn-preflight"]["rules"][:1], ', "the preflight refused a revert"
+        "charts/test_hooks.py",
+        '["norn-preflight"]["rules"], ',
+        '["norn-preflight"]["rules"][:1], ',
+        "the preflight refused a revert",
     ),
     Correction(
         "charts/test_readiness.py",

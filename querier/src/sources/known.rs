@@ -471,6 +471,8 @@ mod tests {
         (sent.since_ms, sent.until_ms) = (Some(TimestampMs(3)), Some(TimestampMs(4)));
         sent.takeover_ms = Some(TimestampMs(2));
         sent.is_reported = true;
+        let entry = api::parse_drop_entry("queue_depth{team='shop'}", "unread", true).expect("a valid entry");
+        sent.dropped_series = Arc::new(DropList::new(vec![entry], BTreeMap::new()));
         sent.scraping = Scraping::Behind;
         let reason = || Arc::from("gone");
         for presence in

@@ -50,7 +50,7 @@ pub struct DropList {
     with_pattern: Vec<usize>,
     by_label: BTreeMap<String, EntriesByValue>,
     unindexed: Vec<usize>,
-    /// Matches the metrics that any entry of `with_pattern` does, in one pass. `None` if that pattern would be too large.
+    /// Matches the metrics that any entry of `with_pattern` does, in one pass. `None` without any, or if it would be too large.
     any_pattern: Option<Matcher>,
 }
 
@@ -102,7 +102,8 @@ impl DropList {
                 None => list.unindexed.push(position),
             }
         }
-        let any_pattern = Matcher::new(MatchOp::Regex, METRIC_NAME, patterns.join("|")).ok();
+        let joined = (!patterns.is_empty()).then(|| patterns.join("|"));
+        let any_pattern = joined.and_then(|joined| Matcher::new(MatchOp::Regex, METRIC_NAME, joined).ok());
         Self { entries, any_pattern, ..list }
     }
 
