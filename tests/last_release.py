@@ -42,6 +42,9 @@ class Correction(NamedTuple):
 
 # Only for wrong results, which CHANGELOG.md names too. A release empties this list.
 LOW_REQUESTS = "pods that request less memory than they may use can be evicted"
+SAME_FILES = """
+            for name in ("norn.yml", "objstore.yml"):
+                self.assertEqual({after}, before.file(name))"""
 CORRECTIONS = [
     Correction(
         "charts/rendering.py",
@@ -102,6 +105,15 @@ CORRECTIONS = [
         '["norn-preflight"]["rules"], ',
         '["norn-preflight"]["rules"][:1], ',
         "the preflight refused a revert",
+    ),
+    *(
+        Correction(
+            "charts/test_upgrade.py",
+            line_before + SAME_FILES.format(after="after.file(name)"),
+            line_before + SAME_FILES.format(after='yaml.safe_load(yaml.dump(after.file(name)).replace("  usage: false\\n", ""))'),
+            "usage stays off for old values, which now takes its key",
+        )
+        for line_before in ("self.assert_applies(before, after)", '" ".join(after.args("norn-preflight")))')
     ),
     Correction(
         "charts/test_readiness.py",
