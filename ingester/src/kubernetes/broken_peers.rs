@@ -19,7 +19,7 @@ const ROUND: Duration = Duration::from_secs(15);
 /// Runs until this pod has been ready, or shutdown.
 ///
 /// # Errors
-/// Never fails.
+/// None, since a failed request is logged and tried again in the next round.
 pub async fn replace_broken_peers(set: Arc<OwnSet>, shutdown: CancellationToken) -> Result<(), Infallible> {
     let work = async {
         loop {
