@@ -192,7 +192,7 @@ def main() -> None:
     parser.add_argument("--crowds", nargs="+", choices=KINDS, default=KINDS, help="the kinds of rows; by default all")
     parser.add_argument("--viewers", type=int, nargs="+", default=[1, 20, 100], help="the crowds with max_age")
     parser.add_argument("--seconds", type=int, default=180, help="of each row; with 180, the same rules run in each")
-    parser.set_defaults(scrapers=2, shards=3)
+    parser.set_defaults(scrapers=2, shards=None)
     args = parser.parse_args()
     if args.seconds < OPENING_SECONDS_MAX + REFRESH_SECONDS:
         parser.error(f"--seconds must be at least {OPENING_SECONDS_MAX + REFRESH_SECONDS}")

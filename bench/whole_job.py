@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Has Norn's cluster, Prometheus, and VictoriaMetrics with vmagent and vmalert monitor the same Kubernetes cluster at once.
 
-    bench/whole_job.py kube-prometheus/manifests --peers DIR [--before OTHER-NORN]
+    bench/whole_job.py kube-prometheus/manifests --peers DIR [--before OTHER-NORN] [--empty]
 
-Each scrapes the targets, evaluates kube-prometheus's rules and answers its open dashboards, until Norn and Prometheus have
-cut their blocks. That takes a window for each cut, and 0.75 more. It prints processor time and memory for each period, in all
-and for each role.
+Each gets an hour of history. It then scrapes the targets, evaluates kube-prometheus's rules and answers its open dashboards
+for two periods of three minutes. Norn and Prometheus cut a block in the second. With --empty there is no history, and the run
+takes a short window for each cut, and 0.75 more. It prints processor time and memory for each period, in all and for each role.
 
 The exit status is 1 if a system lacks samples or blocks, if a rule or a refresh failed or was skipped, or if a
 process of Norn passed the chart's memory limit.
@@ -14,9 +14,11 @@ bench/METHODS.md has the method. It needs the packages of bench/requirements.txt
 
 import argparse
 import itertools
+import math
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from harness import client
 from harness.command import parser_of, print_head, print_row
@@ -26,21 +28,35 @@ from harness.usage import Usage, print_roles, read_machine_idle_seconds, take_re
 from workload import suites
 from workload.chart import report_memory
 from workload.files import Files
+from workload.incident import add_rule_results
 from workload.kubernetes import CHURN_AHEAD, kubernetes
 from workload.live import recorded_names
 from workload.measure import Table
+from workload.monitored import SCRAPE_INTERVAL_SECONDS, read_minute_ms, start_empty, start_monitoring, write_histories
 from workload.monitors import Job, add_system_flags, count_missed_evaluations, report_scrapes, start_monitors
-from workload.samples import Data
-from workload.targets import Page, Targets, make_pages, sum_over_period
+from workload.samples import HOUR, MINUTE, Data
+from workload.store import BEFORE, LAYOUTS
+from workload.targets import Targets, make_pages, sum_over_period
 from workload.viewers import Viewer, open_dashboards
 
 DASHBOARDS = ["k8s-resources-cluster", "k8s-resources-namespace", "nodes"]
-SCRAPE_INTERVAL_SECONDS = 30
+HISTORY_MS = HOUR
+# The history begins on a whole interval of all series, or some would have a sample in the window before.
+SAMPLE_INTERVAL_MS_MAX = 3 * MINUTE
+# The estimated time in which one system starts, and takes the history of 30,000 series.
+START_SECONDS = 5
+LOAD_SECONDS_PER_SCALE = 2
 # Every target has been scraped by then, and the rules have made their series.
 WARM_SECONDS = 75
-# In windows from the start. Norn cuts the first window at 1.25, and Prometheus soon after 1.5.
+# When the first window is cut, in windows from its start.
+NORN_CUT_WINDOWS = 1.25
+PROMETHEUS_CUT_WINDOWS = 1.5
+# With history, the cuts are due this long after the first period.
+CUT_MARGIN_SECONDS = 10
+# Without history, the steady time and the run end after this many windows.
 STEADY_WINDOWS = 1.2
 WINDOWS_BEYOND_CUTS = 0.75
+WINDOW_SECONDS = 240
 WINDOW_SECONDS_MIN = 120
 # vmalert evaluates for a time up to this long ago, so the last results are not counted.
 RULE_DELAY_SECONDS = 60
@@ -48,9 +64,24 @@ RULE_DELAY_SECONDS = 60
 PERIOD_SECONDS = 180
 
 
-def choose_window_ms(seconds: int, now_ms: int) -> int:
-    """Returns a slightly longer window that has just begun. Windows are aligned to the clock, and this spares waiting for one."""
-    return next(window_ms for window_ms in itertools.count(seconds * 1000) if now_ms % window_ms < 1000)
+class Run(NamedTuple):
+    """Systems that have begun to monitor. Times are in seconds."""
+
+    title: str
+    monitors: Sequence[System]
+    targets: Targets
+    # What a user has chosen in the dashboards.
+    variables: Mapping[str, str]
+    # The measured time begins later if the systems are not warm by then.
+    start_min: float
+    # No block is cut before this time.
+    steady_end: float
+    end: float
+
+
+def choose_window_ms(seconds: int, start_ms: int) -> int:
+    """Returns a slightly longer window that begins at a time. Windows are aligned to the clock, and this spares waiting for one."""
+    return next(window_ms for window_ms in itertools.count(seconds * 1000) if start_ms % window_ms < 1000)
 
 
 def count_blocks(system: System) -> int:
@@ -118,44 +149,80 @@ def report_work(table: Table, viewers: Sequence[Viewer], files: Files, start: fl
     return all(blocks.values()) and all(recorded.values()) and not any(errors.values())
 
 
-def report_usage(usages: Sequence[Usage], targets: Targets, start: float, steady_end: float, end: float, peer: str) -> Table:
+def report_usage(usages: Sequence[Usage], run: Run, start: float, steady_end: float, peer: str) -> Table:
+    targets = run.targets
+    end = run.end
     series = targets.count_series(start, start)
     steady_parts = [usage.select(start, steady_end) for usage in usages]
     for usage, steady in zip(usages, steady_parts):
         print_roles(usage, steady, series, series / targets.interval)
-    title = f"{series:,} series, and {targets.count_series(start, end) - series:,} new ones in {end - start:.0f} s"
+    title = f"{run.title}: {series:,} series, and {targets.count_series(start, end) - series:,} new ones in {end - start:.0f} s"
     table = Table(title, [usage.system for usage in usages], peer)
-    table.figures("**millicores**", {usage.system.name: usage.millicores() for usage in usages})
-    table.figures("before the cut", {usage.system.name: usage.millicores() for usage in steady_parts})
+    table.figures("**millicores, with the cut**", {usage.system.name: usage.millicores() for usage in usages})
+    table.figures("millicores before the cut", {usage.system.name: usage.millicores() for usage in steady_parts})
     table.figures("**steady MB**", {usage.system.name: usage.median_megabytes() for usage in steady_parts})
     table.figures("peak MB", {usage.system.name: max(usage.megabytes()) for usage in usages})
     return table
 
 
-def make_cluster(scale: float, files: Files) -> tuple[list[Page], dict[str, str]]:
-    """Returns the targets' pages and the dashboards' variables. The series of the past, which are most, are freed."""
-    data = Data(round(time.time() * 1000), scale)
+def make_cluster(lab: Lab, end_ms: int, scale: float, files: Files) -> tuple[Data, Targets]:
+    data = Data(end_ms, scale)
     kubernetes(data, files)
-    return make_pages(data), data.variables
+    return data, Targets(lab, make_pages(data), SCRAPE_INTERVAL_SECONDS)
 
 
-def measure(lab: Lab, args: argparse.Namespace, files: Files) -> bool:
-    pages, variables = make_cluster(args.scale, files)
-    targets = Targets(lab, pages, SCRAPE_INTERVAL_SECONDS)
+def start_without_history(lab: Lab, args: argparse.Namespace, files: Files) -> Run:
+    data, targets = make_cluster(lab, round(time.time() * 1000), args.scale, files)
     began = time.time()
     window_ms = choose_window_ms(args.window, int(began * 1000))
-    end = began + (args.cuts + WINDOWS_BEYOND_CUTS) * window_ms / 1000
     monitors = start_monitors(lab, args, Job(targets, files.groups, window_ms))
-    viewers = open_dashboards(monitors, suites.panels(files, variables), args.refresh, end)
+    steady_end = began + STEADY_WINDOWS * window_ms / 1000
+    end = began + (args.cuts + WINDOWS_BEYOND_CUTS) * window_ms / 1000
+    return Run("started empty", monitors, targets, data.variables, began, steady_end, end)
+
+
+def start_with_history(lab: Lab, args: argparse.Namespace, files: Files) -> Run:
+    """Each system's first window begins with the history, and is so long that all cut it early in the second period."""
+    data, targets = make_cluster(lab, read_minute_ms(), args.scale, files)
+    add_rule_results(data)
+    names = args.systems + [name + BEFORE for name in args.systems if args.before and name in LAYOUTS]
+    # A window's length is fixed when a system starts, so the time of the load has to be estimated.
+    start = time.time() + len(names) * (START_SECONDS + LOAD_SECONDS_PER_SCALE * args.scale) + WARM_SECONDS
+    steady_end = start + PERIOD_SECONDS
+    first_ms = (data.end - HISTORY_MS) // SAMPLE_INTERVAL_MS_MAX * SAMPLE_INTERVAL_MS_MAX
+    seconds_until_cut = steady_end + CUT_MARGIN_SECONDS - first_ms / 1000
+    monitors = []
+    for name in names:
+        windows = PROMETHEUS_CUT_WINDOWS if name == "prometheus" else NORN_CUT_WINDOWS
+        monitors.append(start_empty(lab, name, args, choose_window_ms(math.ceil(seconds_until_cut / windows), first_ms)))
+    write_histories(monitors, data, data.end - first_ms)
+    for system in monitors:
+        start_monitoring(system, args.peers, targets, files.groups)
+    return Run("with an hour of history", monitors, targets, data.variables, start, steady_end, steady_end + PERIOD_SECONDS)
+
+
+def count_whole_intervals(seconds: float) -> int:
+    # Differences of times on the clock have rounding errors.
+    return int(round(seconds, 3) // SCRAPE_INTERVAL_SECONDS)
+
+
+def measure(run: Run, args: argparse.Namespace, files: Files) -> bool:
+    monitors = run.monitors
+    targets = run.targets
+    end = run.end
+    viewers = open_dashboards(monitors, suites.panels(files, run.variables), args.refresh, end)
     # Only whole intervals count, so that every system has the same number of scrapes and evaluations.
-    start = end - (end - time.time() - WARM_SECONDS) // SCRAPE_INTERVAL_SECONDS * SCRAPE_INTERVAL_SECONDS
-    steady_seconds = (began + STEADY_WINDOWS * window_ms / 1000 - start) // SCRAPE_INTERVAL_SECONDS * SCRAPE_INTERVAL_SECONDS
-    if steady_seconds <= 0:
-        sys.exit("the systems took too long to start: choose a longer --window")
+    start = end - count_whole_intervals(end - max(run.start_min, time.time() + WARM_SECONDS)) * SCRAPE_INTERVAL_SECONDS
+    steady_end = start + count_whole_intervals(run.steady_end - start) * SCRAPE_INTERVAL_SECONDS
+    if steady_end <= start:
+        sys.exit("the systems took too long to start: choose fewer --systems, or with --empty a longer --window")
+    print(f"The whole job, {run.title}: {end - start:.0f} s are measured, {steady_end - start:.0f} s of them before the cut.")
     time.sleep(start - time.time())
+    if early := [system.name for system in monitors if count_blocks(system)]:
+        sys.exit(f"a block was cut before the measured time in: {', '.join(early)}")
     missed_before = {system.name: count_missed_evaluations(system) for system in monitors}
     peer = "prometheus" if "prometheus" in args.systems else "victoria"
-    table = report_usage(watch_periods(viewers, start, end), targets, start, start + steady_seconds, end, peer)
+    table = report_usage(watch_periods(viewers, start, end), run, start, steady_end, peer)
     missed = {system.name: count_missed_evaluations(system) - missed_before[system.name] for system in monitors}
     for viewer in viewers:
         viewer.join()
@@ -163,8 +230,7 @@ def measure(lab: Lab, args: argparse.Namespace, files: Files) -> bool:
     table.notes("missed evaluations of groups", missed)
     table.notes("skipped refreshes", skipped)
     # A large scrape that began just before the end may take until its timeout.
-    time.sleep(max(0, end + SCRAPE_INTERVAL_SECONDS - time.time()))
-    has_samples = report_scrapes(table, monitors, targets, start, end)
+    has_samples = report_scrapes(table, monitors, targets, start, end - SCRAPE_INTERVAL_SECONDS)
     has_worked = report_work(table, viewers, files, start, end - RULE_DELAY_SECONDS)
     is_within_limits = report_memory(monitors)
     return has_samples and has_worked and is_within_limits and not any(missed.values()) and not any(skipped.values())
@@ -175,11 +241,16 @@ def main() -> None:
     parser.add_argument("manifests", help="that directory of kube-prometheus")
     add_system_flags(parser, ["prometheus", "victoria", "cluster"])
     parser.add_argument("--scale", type=float, default=5, help="multiplies 20 nodes and their 30,000 series")
-    parser.add_argument("--window", type=int, default=360, help="seconds that a block covers")
+    parser.add_argument("--empty", action="store_true", help="start without history")
+    parser.add_argument("--window", type=int, help=f"with --empty, the seconds that a block covers; {WINDOW_SECONDS}")
     parser.add_argument("--dashboards", nargs="+", default=DASHBOARDS, help=f"by default {' '.join(DASHBOARDS)}")
     parser.add_argument("--refresh", type=int, default=30, help="seconds between two refreshes of a dashboard")
-    parser.add_argument("--cuts", type=int, default=1, help="the windows that become blocks during the run")
+    parser.add_argument("--cuts", type=int, default=1, help="with --empty, the windows that become blocks during the run")
     args = parser.parse_args()
+    if not args.empty and (args.window is not None or args.cuts != 1):
+        parser.error("--window and --cuts need --empty")
+    if args.window is None:
+        args.window = WINDOW_SECONDS
     if args.cuts < 1:
         parser.error("--cuts must be at least 1")
     if (args.cuts + WINDOWS_BEYOND_CUTS) * args.window * 1000 > CHURN_AHEAD:
@@ -191,7 +262,8 @@ def main() -> None:
         parser.error(f"{args.manifests} lacks the dashboards {', '.join(sorted(missing))}")
     files.panels = [panel for panel in files.panels if panel.dashboard in args.dashboards]
     with Lab(args.port) as lab:
-        if not measure(lab, args, files):
+        run = (start_without_history if args.empty else start_with_history)(lab, args, files)
+        if not measure(run, args, files):
             sys.exit("a system did not do the whole job, so its figures are not comparable")
 
 

@@ -1,10 +1,11 @@
-"""A system that has a history of a Kubernetes cluster and goes on monitoring it, with a hub in front. `crowd.py` loads it."""
+"""A system that has a history of a Kubernetes cluster and goes on monitoring it, with a hub in front."""
 
 import argparse
 import json
 import signal
 import time
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 from harness import client, systems
@@ -13,12 +14,14 @@ from harness.processes import Lab
 from harness.systems import System
 
 from .monitors import Job, count_missed_evaluations, start_monitor, start_victoria_agents
-from .samples import MINUTE, Data
+from .samples import HOUR, MINUTE, Data
+from .store import BEFORE
 from .suites import Query
 from .targets import Targets
 
 SCRAPE_INTERVAL_SECONDS = 30
 # The history is encoded in parts of this length, which bounds this program's memory.
+# It must be less than half a window, since Prometheus refuses samples that are further behind its newest.
 PART_MS = 20 * MINUTE
 LABELS = {"cluster": "prod"}
 # Kubernetes asks less often, but a short stall should not go unnoticed. The timeout is the shorter one of the chart.
@@ -33,6 +36,8 @@ class Hub:
     def __init__(self, cluster: LocalCluster, *flags: str) -> None:
         """Both queriers get the flags."""
         lab = cluster.lab
+        # The hubs of two builds need directories of their own.
+        suffix = BEFORE if cluster.name.endswith(BEFORE) else ""
         addresses = {"prod": lab.address(), "other": lab.address()}
         cluster.sections["global"] = {"listen_address": addresses["prod"]}
         cluster.stop("querier-0", how=signal.SIGTERM)
@@ -43,9 +48,9 @@ class Hub:
             "scrape_configs": [],
             "norn": {"global": {"listen_address": addresses["other"]}},
         }
-        self.other = systems.standalone(lab, cluster.norn, name="other", config=config)
-        self.querier = System(lab, "hub")
-        self.querier.memory_limits = {"server": cluster.memory_limits["querier"]}
+        self.other = systems.standalone(lab, cluster.norn, name=f"other{suffix}", config=config)
+        self.querier = System(lab, f"hub{suffix}")
+        self.querier.memory_limits = {"server": cluster.memory_limits.get("querier", 0)}
         entries = [{"name": name, "addresses": [address]} for name, address in addresses.items()]
         file = self.querier.file("norn.yml", {"norn": {"global": {"clusters": entries}}})
         address = lab.address()
@@ -94,18 +99,25 @@ def read_minute_ms() -> int:
     return round(time.time() * 1000) // MINUTE * MINUTE
 
 
-def start_empty(lab: Lab, name: str, args: argparse.Namespace) -> System:
+def start_empty(lab: Lab, name: str, args: argparse.Namespace, window_ms: int = 2 * HOUR) -> System:
     """Starts a system without targets and rules. Those begin after the history, which would else be late."""
     if name == "victoria":
         return systems.victoria(lab, args.peers, *systems.VICTORIA_QUEUE)
-    return start_monitor(lab, name, args, Job(Targets(lab, [], SCRAPE_INTERVAL_SECONDS), external_labels=LABELS))
+    return start_monitor(lab, name, args, Job(Targets(lab, [], SCRAPE_INTERVAL_SECONDS), (), window_ms, LABELS))
 
 
 def write_history(system: System, data: Data, length_ms: int) -> None:
-    for start in range(data.end - length_ms, data.end + 1, PART_MS):
-        # The last part is the time that loading has taken.
-        for _, request in data.hours(start, min(start + PART_MS, read_minute_ms())):
-            system.write(request)
+    write_histories([system], data, length_ms)
+
+
+def write_histories(everyone: Sequence[System], data: Data, length_ms: int) -> None:
+    """Gives several systems the same samples, which are encoded only once."""
+    with ThreadPoolExecutor(len(everyone)) as threads:
+        for start in range(data.end - length_ms, data.end + 1, PART_MS):
+            # The last part is the time that loading has taken.
+            for _, request in data.hours(start, min(start + PART_MS, read_minute_ms())):
+                for writing in [threads.submit(system.write, request) for system in everyone]:
+                    writing.result()
 
 
 def start_monitoring(system: System, peers: str, targets: Targets, rule_groups: Sequence[object]) -> None:

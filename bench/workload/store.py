@@ -94,7 +94,7 @@ def start(lab: Lab, name: str, args: argparse.Namespace) -> System:
         case "standalone":
             return systems.standalone(lab, norn, retention, f"--grpc.listen-address={lab.address()}", name=name, config=config)
     flag = f"--config.prometheus-file={lab.home / name}/prometheus.yml"
-    cluster = LocalCluster(lab, norn, flag, name=name, cluster={"shards": 3}, storage={"retention_time": RETENTION})
+    cluster = LocalCluster(lab, norn, flag, name=name, storage={"retention_time": RETENTION})
     cluster.file("prometheus.yml", config)
     cluster.boot("gateway-0", "compactor-0", "ruler-0")
     return cluster
