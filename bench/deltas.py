@@ -16,7 +16,7 @@ from harness import client, systems
 from harness.command import parser_of, print_head, print_row
 from harness.processes import Lab
 from harness.systems import System
-from harness.wire import field
+from harness.wire import encode_attribute, field
 
 PODS = 4
 STEP_SECONDS = 15
@@ -38,10 +38,6 @@ ROWS = [
     Senders(f"a delta of {PODS} pods with the same labels", share_series=True),
     Senders("a cumulative point", is_delta=False),
 ]
-
-
-def encode_attribute(number: int, key: str, value: str) -> bytes:
-    return field(number, field(1, key.encode()) + field(2, field(1, value.encode())))
 
 
 def encode_export(senders: Senders, pod: int, attributes: list[bytes], first_seconds: int, export: int) -> bytes:

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
@@ -21,6 +22,7 @@ WAIT_SECONDS_MAX = 900
 STOP_SECONDS_MAX = 120
 POLL_SECONDS = 0.1
 SETTLED_CORES_PER_PROCESS = 0.03
+TERMINATED = "terminated"
 
 
 class Lab(ExitStack):
@@ -32,15 +34,17 @@ class Lab(ExitStack):
         self.home = home.resolve() if home else Path(self.enter_context(tempfile.TemporaryDirectory(prefix="norn-bench-")))
         self.candidates = range(port, port + PORTS_MAX)
         self.reserved: set[int] = set()
+        self.ports_lock = threading.Lock()
         # By default, SIGTERM would end Python without stopping the servers.
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(TERMINATED))
 
     def ports(self, count: int) -> int:
         """Returns the first of several consecutive free ports."""
-        for first in self.candidates:
-            if all(port not in self.reserved and is_free(port) for port in range(first, first + count)):
-                self.candidates = range(first + count, self.candidates.stop)
-                return first
+        with self.ports_lock:
+            for first in self.candidates:
+                if all(port not in self.reserved and is_free(port) for port in range(first, first + count)):
+                    self.candidates = range(first + count, self.candidates.stop)
+                    return first
         sys.exit("no free ports: choose another --port")
 
     def address(self) -> str:

@@ -6,6 +6,7 @@ A system keeps its data under the lab's directory, by its name, and continues wi
 import json
 import signal
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from . import client
@@ -101,11 +102,11 @@ def prometheus(lab: Lab, peers: str, *flags: str, name: str = "prometheus", conf
     return single_server(system, address, [f"{peers}/prometheus", *files, *listen, *flags])
 
 
-def victoria(lab: Lab, peers: str, *flags: str, name: str = "victoria") -> System:
+def victoria(lab: Lab, peers: str, *flags: str, name: str = "victoria", config: object = NO_SCRAPES) -> System:
     system = System(lab, name)
     address = lab.address()
     # Debian's build has a default file of targets.
-    files = [f"-promscrape.config={system.file('prometheus.yml', NO_SCRAPES)}", f"-storageDataPath={system.home}/data"]
+    files = [f"-promscrape.config={system.file('prometheus.yml', config)}", f"-storageDataPath={system.home}/data"]
     settings = [f"-httpListenAddr={address}", VICTORIA_RETENTION, *VICTORIA_SEARCH]
     return single_server(system, address, [f"{peers}/victoria-metrics", *files, *settings, *flags])
 
@@ -136,6 +137,19 @@ def victoria_cluster(
     system.write_urls = [f"{insert}/insert/0/prometheus/api/v1/write"]
     system.wait_ready()
     return system
+
+
+def alertmanager(lab: Lab, peers: str, config: Path) -> System:
+    system = System(lab, "alertmanager")
+    address = lab.address()
+    files = [f"--config.file={config}", f"--storage.path={system.home}/data"]
+    command = [f"{peers}/prometheus-alertmanager", *files, f"--web.listen-address={address}", "--cluster.listen-address="]
+    # Debian's build reads its templates from /usr/share, so one that was only unpacked gets mounts of its own.
+    shared = Path(peers).parent / "share"
+    if shared != Path("/usr/share") and (shared / "prometheus/alertmanager").is_dir():
+        script = 'mount --bind "$0" /usr/share && exec "$@"'
+        command = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, str(shared), *command]
+    return single_server(system, address, command)
 
 
 def thanos_querier(system: System, peers: str, endpoints: Sequence[str], *flags: str) -> System:

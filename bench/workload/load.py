@@ -17,6 +17,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -90,7 +91,7 @@ def record(victoria: System, files: Files, data: Data) -> Writes:
     return recorded
 
 
-def import_days(norn: System, store: Store, first_ms: int, until_ms: int) -> None:
+def import_days(norn: System, blocks: Path, first_ms: int, until_ms: int) -> None:
     binary, *words = next(iter(norn.commands.values()))
     if isinstance(norn, LocalCluster):
         target = [f"--config.file={norn.config('querier-0')}"]
@@ -99,7 +100,7 @@ def import_days(norn: System, store: Store, first_ms: int, until_ms: int) -> Non
         target = [f"--cluster.address={grpc}", f"--data.dir={norn.home}/data"]
     for day in range(first_ms // DAY * DAY, until_ms, DAY):
         times = [f"--start={day // 1000}", f"--end={min(day + DAY, until_ms) // 1000}"]
-        command = [binary, "import", "tsdb", f"{store.directory}/prometheus/data", *target, *times]
+        command = [binary, "import", "tsdb", str(blocks), *target, *times]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
@@ -111,7 +112,7 @@ def fill(system: System, store: Store, writes: Writes) -> None:
     midnight_ms = store.end * 1000 - END_OF_DAY_MS
     written_from_ms = midnight_ms + IMPORT_END_OF_DAY_MS if is_norn(system.name) else 0
     if writes[0][0] < written_from_ms:
-        import_days(system, store, writes[0][0], written_from_ms)
+        import_days(system, store.directory / "prometheus/data", writes[0][0], written_from_ms)
     for hour, requests_of_hour in itertools.groupby(writes, key=lambda write: write[0]):
         if hour < written_from_ms:
             continue

@@ -66,13 +66,18 @@ def encode_floats(times: Any, values: Any) -> Any:
     return records(times.shape, b"\x12\x10\x09", float_bytes(values), b"\x10", padded_varints(times, 6))
 
 
-def encode_native_histograms(times: Any, totals: Any) -> Any:
-    """Returns histograms of schema 2 whose buckets have the shape of a bell."""
+def encode_buckets(totals: Any) -> tuple[Any, Any]:
+    """Returns the counts of histograms whose buckets have the shape of a bell, and those buckets as packed deltas."""
     bell = np.exp(-(((np.arange(NATIVE_BUCKETS) - 10) / 4) ** 2))
     counts = (totals[..., None] * bell / bell.sum()).astype(np.int64)
     deltas = np.diff(counts, prepend=0)
-    zigzag = padded_varints(deltas << 1 ^ deltas >> 63, 5).reshape(*times.shape, -1)
-    count_and_sum = [b"\x08", padded_varints(counts.sum(-1), 6), b"\x19", float_bytes(totals * 0.0731)]
+    return counts.sum(-1), padded_varints(deltas << 1 ^ deltas >> 63, 5).reshape(*totals.shape, -1)
+
+
+def encode_native_histograms(times: Any, totals: Any) -> Any:
+    """Returns histograms of schema 2."""
+    counts, zigzag = encode_buckets(totals)
+    count_and_sum = [b"\x08", padded_varints(counts, 6), b"\x19", float_bytes(totals * 0.0731)]
     schema_and_span = b"\x20\x04\x30\x00" + field(11, b"\x08\x33\x10" + varint(NATIVE_BUCKETS))
     buckets = [b"\x62" + varint(zigzag.shape[-1]), zigzag]
     message = records(times.shape, *count_and_sum, schema_and_span, *buckets, b"\x78", padded_varints(times, 6))

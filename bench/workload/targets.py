@@ -20,7 +20,7 @@ from harness.systems import System
 
 from .samples import Data, Series, compute_values
 
-RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: %d\r\n\r\n%s"
+RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n%s"
 BACKLOG = 1024
 # How long a scrape may take to show in queries.
 VISIBLE_SECONDS = 5
@@ -30,6 +30,8 @@ SCRAPES_PERCENT_MIN = 98
 
 class Page:
     """The series of one target. Times are in milliseconds."""
+
+    content_type = b"text/plain; version=0.0.4"
 
     def __init__(self, members: Sequence[tuple[dict[str, str], Series]]) -> None:
         up = next(labels for labels, _ in members if labels["__name__"] == "up")
@@ -59,14 +61,14 @@ class Page:
         return b"".join(itertools.compress(self.lines, is_alive.tolist())) % tuple(values.tolist())
 
 
-def make_pages(data: Data) -> list[Page]:
+def make_pages(data: Data, page_type: type[Page] = Page) -> list[Page]:
     """Returns a page for each series `up`, without the series that ended before `data.end`."""
     by_target: dict[tuple[str, str, str], list[tuple[dict[str, str], Series]]] = {}
     for labels, series in zip(data.labels, data.series):
         if series.end > data.end:
             target = (labels["job"], labels["instance"], labels.get("metrics_path", ""))
             by_target.setdefault(target, []).append((labels, series))
-    return [Page(members) for members in by_target.values()]
+    return [page_type(members) for members in by_target.values()]
 
 
 def sum_over_period(system: System, function: str, name: str, start: float, end: float) -> int:
@@ -123,7 +125,7 @@ class Targets:
                 request = await reader.readuntil(b"\r\n\r\n")
                 number = int(request.split()[1].removeprefix(b"/"))
                 body = self.pages[number].render(time.time() * 1000)
-                writer.write(RESPONSE % (len(body), body))
+                writer.write(RESPONSE % (self.pages[number].content_type, len(body), body))
                 # An idle connection must not keep its page.
                 del body
                 await writer.drain()
