@@ -93,7 +93,7 @@ pub fn decode(data: &[u8], out: &mut Samples) -> Result<(), ChunkError> {
     decode_needed(data, TimeRange::ALL, out).map(drop)
 }
 
-/// Like [`decode`], but a sealed chunk of floats leaves out the samples outside a range. The checksum still covers all of them.
+/// Like [`decode`], but sealed and wide chunks leave out the samples outside a range. The checksum still covers all of them.
 pub(crate) fn decode_needed(
     data: &[u8],
     range: TimeRange,
@@ -132,16 +132,16 @@ fn read_body(
     out.timestamps.reserve(samples);
     out.floats.reserve(samples);
     match encoding {
-        ChunkEncoding::Sealed => return sealed::read_samples(cursor, samples, range, out),
+        ChunkEncoding::Sealed => sealed::read_samples(cursor, samples, range, out),
         ChunkEncoding::Open => {
             let bits = bits_behind(&cursor, body);
             open::read_samples(bits, samples, &mut out.timestamps, &mut out.floats)?;
+            Ok(ChunkExtent::from_timestamps(&out.timestamps[start..]))
         }
-        ChunkEncoding::OpenWide => wide::read_open(cursor, samples, out)?,
-        ChunkEncoding::SealedWide => wide::read_sealed(cursor, samples, out)?,
+        ChunkEncoding::OpenWide => wide::read_open(cursor, samples, range, out),
+        ChunkEncoding::SealedWide => wide::read_sealed(cursor, samples, range, out),
         ChunkEncoding::Hidden | ChunkEncoding::Summary => unreachable!("they were handled above"),
     }
-    Ok(ChunkExtent::from_timestamps(&out.timestamps[start..]))
 }
 
 /// Reads the sample count of a body, and returns a cursor after it.

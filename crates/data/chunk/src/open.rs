@@ -169,11 +169,11 @@ pub(crate) fn push_time(bits: &mut BitWriter, change: i64) {
 
 #[inline(always)]
 pub(crate) fn read_time(bits: &mut BitReader<'_>) -> Result<i64, ChunkError> {
-    let mut class = 0;
-    while class < TIME_WIDTHS.len() - 1 && bits.read_bit()? {
-        class += 1;
-    }
-    let code = bits.read(TIME_WIDTHS[class])?;
+    // The class is a run of ones, which a zero ends unless it is the last class.
+    let class_max = TIME_WIDTHS.len() as u32 - 1;
+    let class = bits.peek().leading_ones().min(class_max);
+    bits.skip((class + 1).min(class_max))?;
+    let code = bits.read(TIME_WIDTHS[class as usize])?;
     code.checked_add(1).map(unzigzag).ok_or_else(|| bits.malformed("a change of time is out of range"))
 }
 

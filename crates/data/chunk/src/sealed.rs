@@ -147,7 +147,7 @@ pub(crate) fn find_positions(timestamps: &[TimestampMs], range: TimeRange) -> Ra
 }
 
 /// Keeps only some positions of what was appended to a column from `start` on.
-fn keep_positions<T>(column: &mut Vec<T>, start: usize, wanted: Range<usize>) {
+pub(crate) fn keep_positions<T>(column: &mut Vec<T>, start: usize, wanted: Range<usize>) {
     column.truncate(start + wanted.end);
     column.drain(start..start + wanted.start);
 }

@@ -1,14 +1,23 @@
 //! The samples that a query has selected of one series.
 
-use model::TimestampMs;
+use model::{SampleValue, TimestampMs};
 
-use crate::{EncodedChunk, OpenChunk};
+use crate::{EncodedChunk, OpenChunk, OpenWide};
 
 /// The samples of one series, in the form that is cheapest to take from a head.
 #[derive(Clone, Debug)]
 pub enum SelectedSamples {
     /// One float without a start timestamp. A head knows its newest without decoding, and most rules need no other.
     Float(TimestampMs, f64),
+    /// The same for one histogram, or one float with a start timestamp.
+    Wide {
+        /// The sample's time.
+        time_ms: TimestampMs,
+        /// Its start of counting; 0 if unknown.
+        start_ms: TimestampMs,
+        /// Its value.
+        value: SampleValue,
+    },
     /// Chunks, which may overlap in time.
     Chunks(Vec<EncodedChunk>),
 }
@@ -20,6 +29,11 @@ impl SelectedSamples {
             Self::Float(time_ms, value) => {
                 let mut chunk = OpenChunk::new();
                 chunk.append(time_ms, value);
+                vec![chunk.to_encoded()]
+            }
+            Self::Wide { time_ms, start_ms, value } => {
+                let mut chunk = OpenWide::new(&value);
+                chunk.append(time_ms, start_ms, value);
                 vec![chunk.to_encoded()]
             }
             Self::Chunks(chunks) => chunks,
@@ -36,7 +50,8 @@ impl SelectedSamples {
     /// Returns how much heap memory they hold.
     pub fn size_bytes(&self) -> usize {
         match self {
-            Self::Float(..) => 0,
+            Self::Wide { value: SampleValue::Histogram(histogram), .. } => histogram.size_bytes(),
+            Self::Float(..) | Self::Wide { .. } => 0,
             Self::Chunks(chunks) => {
                 chunks.iter().map(|chunk| chunk.data.len() + size_of::<EncodedChunk>()).sum()
             }

@@ -84,11 +84,18 @@ fn counts(histogram: &FloatHistogram) -> impl Iterator<Item = f64> + '_ {
 fn histogram_of(
     layout: &FloatHistogram,
     mark: u8,
-    counts: impl Iterator<Item = f64>,
+    mut counts: impl Iterator<Item = f64>,
     positive: usize,
 ) -> FloatHistogram {
-    let mut counts: Vec<f64> = counts.collect();
-    let sum = counts.remove(FIELDS - 1);
-    let reset_hint = CounterResetHint::from_code(mark);
-    FloatHistogram { reset_hint, sum, ..layout.clone().with_counts(counts, positive) }
+    let [count, zero_count, sum] = [(); FIELDS].map(|()| counts.next().expect("each field has a count"));
+    let positive_buckets = counts.by_ref().take(positive).collect();
+    FloatHistogram {
+        reset_hint: CounterResetHint::from_code(mark),
+        count,
+        zero_count,
+        sum,
+        positive_buckets,
+        negative_buckets: counts.collect(),
+        ..layout.clone()
+    }
 }

@@ -19,7 +19,7 @@ pub(crate) mod spool;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chunk::{EncodedChunk, OpenRun};
+use chunk::{EncodedChunk, OpenRun, SelectedSamples};
 use model::{FloatHistogram, SampleValue, TimeRange, TimestampMs};
 
 use crate::series::chunk_log::{ChunkLog, ChunkStore};
@@ -269,6 +269,20 @@ impl MemSeries {
             OpenRun::Floats(chunk) => Some((chunk.last_ms()?, chunk.last_value()?)),
             OpenRun::Wide(_) => None,
         }
+    }
+
+    /// Returns the newest sample and its time, if the open chunk has it.
+    pub(crate) fn newest(&self) -> Option<(TimestampMs, SelectedSamples)> {
+        let time_ms = self.open.last_ms()?;
+        let sample = match &self.open {
+            OpenRun::Floats(chunk) => SelectedSamples::Float(time_ms, chunk.last_value()?),
+            OpenRun::Wide(chunk) => SelectedSamples::Wide {
+                time_ms,
+                start_ms: chunk.last_start_ms(),
+                value: chunk.last_value()?.clone(),
+            },
+        };
+        Some((time_ms, sample))
     }
 
     /// Copies the chunks that overlap the range.

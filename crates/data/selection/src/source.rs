@@ -1,9 +1,9 @@
-//! A series' samples as received: one float, or chunks that are decoded when they are evaluated.
+//! A series' samples as received: its newest one, or chunks that are decoded when they are evaluated.
 
 use std::sync::Arc;
 
 use chunk::{EncodedChunk, SelectedSamples};
-use model::{ErrorKind, LabelSet, SummaryKind, TimeRange};
+use model::{ErrorKind, LabelSet, SampleValue, SummaryKind, TimeRange};
 use storage::{QuerySeries, SampleSource, Samples, SeriesSamples, StorageError};
 
 /// Returns series as the engine reads them. Their samples stay in one list.
@@ -57,7 +57,14 @@ impl SampleSource for SelectedSource {
         match self.samples {
             SelectedSamples::Chunks(ref chunks) => self.decode(chunks, range, out)?,
             SelectedSamples::Float(time_ms, value) if range.contains(time_ms) => out.push(time_ms, value),
-            SelectedSamples::Float(..) => {}
+            SelectedSamples::Wide { time_ms, start_ms, ref value } if range.contains(time_ms) => {
+                match value {
+                    SampleValue::Float(value) => out.push(time_ms, *value),
+                    SampleValue::Histogram(histogram) => out.push_histogram(time_ms, Arc::clone(histogram)),
+                }
+                out.start_last(start_ms);
+            }
+            SelectedSamples::Float(..) | SelectedSamples::Wide { .. } => {}
         }
         Ok(())
     }
@@ -75,7 +82,7 @@ impl SampleSource for SelectedSource {
 
     fn sample_count_max(&self) -> usize {
         match &self.samples {
-            SelectedSamples::Float(..) => 1,
+            SelectedSamples::Float(..) | SelectedSamples::Wide { .. } => 1,
             SelectedSamples::Chunks(chunks) if self.summary_kind.is_some() => chunk::count_summarized(chunks),
             SelectedSamples::Chunks(chunks) => chunks.iter().map(|chunk| chunk.samples as usize).sum(),
         }

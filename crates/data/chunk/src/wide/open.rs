@@ -6,12 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use model::varint::{ByteCursor, push_unsigned};
-use model::{FloatHistogram, SampleValue, Samples, TimestampMs};
+use model::{FloatHistogram, SampleValue, Samples, TimeRange, TimestampMs};
 
-use super::{FIELDS, FORM_HISTOGRAMS, cells_of, counts, has_room, histogram_of, mark_of, stale_of};
+use super::{
+    FIELDS, FORM_HISTOGRAMS, MARK_STALE, cells_of, counts, has_room, histogram_of, mark_of, stale_of,
+};
 use crate::ChunkError;
 use crate::bits::{BitReader, BitWriter};
-use crate::container::{CHUNK_SAMPLES_MAX, ChunkEncoding, EncodedChunk, finish};
+use crate::container::{CHUNK_SAMPLES_MAX, ChunkEncoding, ChunkExtent, EncodedChunk, finish};
 use crate::decimal;
 use crate::open::{push_time, read_time};
 use crate::xor::XorWindow;
@@ -176,6 +178,11 @@ impl OpenWide {
         (self.samples > 0).then_some(&self.last)
     }
 
+    /// Returns the last sample's start of counting; 0 if unknown.
+    pub fn last_start_ms(&self) -> TimestampMs {
+        self.state.start_ms
+    }
+
     /// Returns how much heap memory it holds, its layout and its last histogram included.
     pub fn size_bytes(&self) -> usize {
         let layout = self.layout.as_ref().map_or(0, |layout| layout.size_bytes());
@@ -260,25 +267,32 @@ fn push_field(field: &mut FieldState, value: f64, bits: &mut BitWriter) {
     field.value = value.to_bits();
 }
 
-fn read_field(field: &mut FieldState, bits: &mut BitReader<'_>) -> Result<f64, ChunkError> {
-    if bits.read_bit()? {
-        if bits.read_bit()? {
-            field.value ^= field.window.read(bits)?;
-        } else {
+#[inline(always)]
+fn read_field(field: &mut FieldState, bits: &mut BitReader<'_>) -> Result<(), ChunkError> {
+    match bits.peek() >> 62 {
+        0b10 => {
+            bits.skip(2)?;
             let before = decimal::scale(f64::from_bits(field.value), 0);
             let before = before.ok_or_else(|| bits.malformed("a count grows that is not whole"))?;
             field.value = (before.wrapping_add(read_time(bits)?) as f64).to_bits();
         }
+        0b11 => {
+            bits.skip(2)?;
+            field.value ^= field.window.read(bits)?;
+        }
+        _ => bits.skip(1)?,
     }
-    Ok(f64::from_bits(field.value))
+    Ok(())
 }
 
-/// Appends the samples of a payload after the number of samples.
+/// Appends the samples within a range, from a payload after the number of samples. Each sample depends on those before it, so all
+/// are read, but only those histograms are built.
 pub(crate) fn read_samples(
     mut cursor: ByteCursor<'_>,
     count: usize,
+    range: TimeRange,
     out: &mut Samples,
-) -> Result<(), ChunkError> {
+) -> Result<ChunkExtent, ChunkError> {
     let (layout, positive) = match cursor.byte()? {
         0 => (None, 0),
         FORM_HISTOGRAMS => {
@@ -293,28 +307,47 @@ pub(crate) fn read_samples(
     let origin = cursor.offset();
     let mut bits = BitReader::new(cursor.take(cursor.remaining())?, origin);
     let mut state = CodingState::new(layout.as_ref().map_or(1, |(_, fields)| *fields));
+    let mut first_ms = TimestampMs::ZERO;
     for at in 0..count {
         let before_ms = state.time_ms;
         read_next_time(&mut state, at == 0, &mut bits)?;
+        if at == 0 {
+            first_ms = state.time_ms;
+        }
         if bits.read_bit()? {
             let base_ms = if at == 0 { state.time_ms } else { before_ms };
             state.start_ms = if bits.read_bit()? { TimestampMs(bits.read(64)? as i64) } else { base_ms };
         }
-        out.timestamps.push(state.time_ms);
-        match &layout {
-            None => out.floats.push(read_field(&mut state.fields[0], &mut bits)?),
-            Some((layout, _)) => {
-                let histogram = read_histogram(&mut state, layout, positive, &mut bits)?;
-                out.histograms.push((out.floats.len() as u32, Arc::new(histogram)));
-                out.floats.push(0.0);
-            }
+        if layout.is_some() && bits.read_bit()? {
+            state.mark = bits.read(MARK_BITS)? as u8;
         }
-        if !out.start_timestamps.is_empty() {
-            out.start_timestamps.push(TimestampMs::ZERO);
+        if state.mark & MARK_STALE == 0 {
+            state.fields.iter_mut().try_for_each(|field| read_field(field, &mut bits))?;
         }
-        out.start_last(state.start_ms);
+        if range.contains(state.time_ms) {
+            push_sample(&state, layout.as_ref().map(|(layout, _)| layout), positive, out);
+        }
     }
-    if bits.is_at_end() { Ok(()) } else { Err(bits.malformed("bits are left over")) }
+    if !bits.is_at_end() {
+        return Err(bits.malformed("bits are left over"));
+    }
+    Ok(ChunkExtent { samples: count, times: TimeRange::new(first_ms, state.time_ms) })
+}
+
+/// Appends the sample that was read last.
+fn push_sample(state: &CodingState, layout: Option<&FloatHistogram>, positive: usize, out: &mut Samples) {
+    let counts = state.fields.iter().map(|field| f64::from_bits(field.value));
+    out.timestamps.push(state.time_ms);
+    match layout {
+        None => out.floats.extend(counts),
+        Some(layout) => {
+            let histogram =
+                stale_of(state.mark).unwrap_or_else(|| histogram_of(layout, state.mark, counts, positive));
+            out.histograms.push((out.floats.len() as u32, Arc::new(histogram)));
+            out.floats.push(0.0);
+        }
+    }
+    out.start_last(state.start_ms);
 }
 
 fn read_next_time(
@@ -335,21 +368,4 @@ fn read_next_time(
     }
     state.time_ms = next_ms;
     Ok(())
-}
-
-fn read_histogram(
-    state: &mut CodingState,
-    layout: &FloatHistogram,
-    positive: usize,
-    bits: &mut BitReader<'_>,
-) -> Result<FloatHistogram, ChunkError> {
-    if bits.read_bit()? {
-        state.mark = bits.read(MARK_BITS)? as u8;
-    }
-    if let Some(stale) = stale_of(state.mark) {
-        return Ok(stale);
-    }
-    let counts = state.fields.iter_mut().map(|field| read_field(field, bits));
-    let counts: Vec<f64> = counts.collect::<Result<_, _>>()?;
-    Ok(histogram_of(layout, state.mark, counts.into_iter(), positive))
 }

@@ -10,6 +10,7 @@ use model::varint::{ByteCursor, push_unsigned};
 use model::{FloatHistogram, Samples, TimeRange, TimestampMs};
 
 use super::{FIELDS, FORM_HISTOGRAMS, cells_of, counts, has_room, histogram_of, mark_of, stale_of, starts};
+use crate::container::ChunkExtent;
 use crate::{ChunkError, ints, sealed};
 
 /// Appends the payload of samples that fit one chunk.
@@ -50,35 +51,42 @@ fn write_histograms(histograms: &[(u32, Arc<FloatHistogram>)], out: &mut Vec<u8>
     cells.chunks(histograms.len()).for_each(|column| sealed::write_counts(column, out));
 }
 
-/// Appends the samples of a payload after the number of samples.
+/// Appends the samples within a range, from a payload after the number of samples.
 pub(crate) fn read_samples(
     mut cursor: ByteCursor<'_>,
     count: usize,
+    range: TimeRange,
     out: &mut Samples,
-) -> Result<(), ChunkError> {
+) -> Result<ChunkExtent, ChunkError> {
     let before = out.len();
     let form = cursor.byte()?;
     if form & !(FORM_HISTOGRAMS | starts::FORM_MASK) != 0 {
         return Err(cursor.malformed("the form of a wide chunk is unknown").into());
     }
-    sealed::read_timestamps(&mut cursor, count, TimeRange::ALL, &mut out.timestamps)?;
+    // A start may depend on the time of the sample before it, so all times are read.
+    let (extent, _) = sealed::read_timestamps(&mut cursor, count, TimeRange::ALL, &mut out.timestamps)?;
     let starts = starts::read(form, &mut cursor, &out.timestamps[before..])?;
+    let wanted = sealed::find_positions(&out.timestamps[before..], range);
+    sealed::keep_positions(&mut out.timestamps, before, wanted.clone());
     if form & FORM_HISTOGRAMS == 0 {
-        sealed::read_values(&mut cursor, count, 0..count, &mut out.floats)?;
+        sealed::read_values(&mut cursor, count, wanted.clone(), &mut out.floats)?;
     } else {
-        out.floats.resize(before + count, 0.0);
-        read_histograms(&mut cursor, count, before as u32, out)?;
+        out.floats.resize(before + wanted.len(), 0.0);
+        read_histograms(&mut cursor, count, wanted.clone(), before as u32, out)?;
     }
+    let starts = starts.get(wanted).unwrap_or_default();
     if starts.iter().any(|start_ms| *start_ms != TimestampMs::ZERO) {
         out.start_timestamps.resize(before, TimestampMs::ZERO);
         out.start_timestamps.extend(starts);
     }
-    Ok(cursor.finish()?)
+    cursor.finish()?;
+    Ok(extent)
 }
 
 fn read_histograms(
     cursor: &mut ByteCursor<'_>,
     count: usize,
+    wanted: Range<usize>,
     before: u32,
     out: &mut Samples,
 ) -> Result<(), ChunkError> {
@@ -89,15 +97,15 @@ fn read_histograms(
     if !has_room(count, cells_of(&layout, positive + negative)) {
         return Err(cursor.malformed("a chunk holds too many counts").into());
     }
-    let mut cells = Vec::new();
+    let mut cells = Vec::with_capacity(columns * wanted.len() + count);
     for _ in 0..columns {
-        sealed::read_values(cursor, count, 0..count, &mut cells)?;
+        sealed::read_values(cursor, count, wanted.clone(), &mut cells)?;
     }
-    for (at, mark) in marks.into_iter().enumerate() {
-        let mark = u8::try_from(mark).ok().filter(|mark| *mark < 8);
+    for (at, mark) in marks[wanted.clone()].iter().enumerate() {
+        let mark = u8::try_from(*mark).ok().filter(|mark| *mark < 8);
         let mark = mark.ok_or_else(|| cursor.malformed("the mark of a histogram is unknown"))?;
         let histogram = stale_of(mark).unwrap_or_else(|| {
-            histogram_of(&layout, mark, cells[at..].iter().step_by(count).copied(), positive)
+            histogram_of(&layout, mark, cells[at..].iter().step_by(wanted.len()).copied(), positive)
         });
         out.histograms.push((before + at as u32, Arc::new(histogram)));
     }

@@ -58,7 +58,7 @@ struct SliceSeries {
 }
 
 enum SliceSamples {
-    Float(TimestampMs, f64),
+    Newest(SelectedSamples),
     /// Its chunks end at `end` among the copies.
     Chunks {
         end: usize,
@@ -208,11 +208,12 @@ impl HeadSelection {
         for SliceSeries { rank, samples } in found {
             let labels = self.labels.labels(rank);
             slice_bytes += labels.as_bytes().len() + LABEL_SET_OVERHEAD_BYTES;
+            if let SliceSamples::Newest(newest) = &samples {
+                slice_bytes += newest.size_bytes();
+            }
             self.slice_memory.grow_to(slice_bytes as u64)?;
             match samples {
-                SliceSamples::Float(time_ms, value) => {
-                    series.push((labels, SelectedSamples::Float(time_ms, value)))
-                }
+                SliceSamples::Newest(newest) => series.push((labels, newest)),
                 SliceSamples::Chunks { end, deleted } => {
                     let mut own = Vec::with_capacity(end - before);
                     own.extend(chunks.by_ref().take(end - std::mem::replace(&mut before, end)));
@@ -245,11 +246,11 @@ impl HeadSelection {
             let before = copies.len();
             let deleted = state.tombstones.for_series(self.labels.series_ref(rank));
             if self.newest_only
-                && let Some((time_ms, value)) = series.newest_float()
+                && let Some((time_ms, newest)) = series.newest()
                 && range.contains(time_ms)
                 && deleted.is_none_or(|deleted| !deleted.contains(time_ms))
             {
-                found.push(SliceSeries { rank, samples: SliceSamples::Float(time_ms, value) });
+                found.push(SliceSeries { rank, samples: SliceSamples::Newest(newest) });
                 continue;
             }
             series.copy_chunks(range, &state.store.spool, copies);
