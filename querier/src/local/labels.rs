@@ -212,7 +212,9 @@ impl ClusterView {
         for selector in &mut wire_request.selectors {
             selector.matchers.push(absent.clone());
         }
-        let PartResponses { parts, warnings } = self.list(ListCall::Series, wire_request).await?;
+        // One series is enough for each name, while a list of series would have to sort all of them.
+        let PartResponses { parts, warnings } =
+            self.list(ListCall::Values(METRIC_NAME), wire_request).await?;
         Ok(PartResponses { parts: parts.iter().map(|list| !list.is_empty()).collect(), warnings })
     }
 

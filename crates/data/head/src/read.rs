@@ -26,7 +26,6 @@ use model::{LabelSet, Matcher, MetricMetadata, SeriesExemplars, SeriesRef, TimeR
 use roaring::RoaringBitmap;
 
 use crate::index::matching;
-use crate::index::postings::Postings;
 use crate::read::look::{STEP_ITEMS, SteppedView, ViewInvalidated};
 use crate::state::HeadState;
 use crate::{Head, HeadError};
@@ -53,12 +52,13 @@ impl Head {
             if let MatchedSeries::Some(found) = &found
                 && found.len() <= STEP_ITEMS as u64
             {
-                return Ok(names_of_series(look.state(), found));
+                let listed = keep_in_range(look, found.clone(), range)?;
+                return Ok(names_of_series(look.state(), &listed));
             }
             let ids: Vec<u32> = look.state().index.names().map(|(id, _)| id).collect();
             let mut names = Vec::new();
             for id in ids {
-                if any_of_name(look, &found, id)? {
+                if any_of_name(look, &found, id, range)? {
                     names.push(look.state().index.name_text(id).to_owned());
                 }
             }
@@ -98,7 +98,9 @@ impl Head {
             let pair_count = look.state().index.pairs_of_name(name).len();
             match found {
                 MatchedSeries::Some(found) if found.len() < pair_count as u64 => {
-                    for slots in found.iter().collect::<Vec<u32>>().chunks(STEP_ITEMS) {
+                    for slots in
+                        keep_in_range(look, found, range)?.iter().collect::<Vec<u32>>().chunks(STEP_ITEMS)
+                    {
                         let HeadState { index, slots: series, .. } = look.state();
                         for slot in slots {
                             first.add(matching::value_of(index, series, *slot, name))?;
@@ -107,14 +109,16 @@ impl Head {
                     }
                 }
                 found => {
-                    for from in (0..pair_count).step_by(STEP_ITEMS) {
-                        let index = &look.state().index;
-                        for pair in &index.pairs_of_name(name)[from..pair_count.min(from + STEP_ITEMS)] {
-                            if found.touches(index.postings(*pair)) {
-                                first.add(index.value(*pair))?;
-                            }
+                    for position in 0..pair_count {
+                        let pair = look.state().index.pairs_of_name(name)[position];
+                        if first.has_room_for(look.state().index.value(pair))
+                            && found.lists(look, pair, range)?
+                        {
+                            first.add(look.state().index.value(pair))?;
                         }
-                        look.pause()?;
+                        if position % STEP_ITEMS == STEP_ITEMS - 1 {
+                            look.pause()?;
+                        }
                     }
                 }
             }
@@ -133,16 +137,8 @@ impl Head {
     /// Returns whether a series satisfies all matchers and may have a sample in `range`.
     pub fn has_match(&self, matchers: &[Matcher], range: TimeRange) -> bool {
         self.look(|look| {
-            for (position, slot) in matching::select(look, matchers)?.iter().enumerate() {
-                let state = look.state();
-                if state.slots.series_ref(slot).is_some_and(|series| is_listed(state, series, range)) {
-                    return Ok(true);
-                }
-                if position % STEP_ITEMS == STEP_ITEMS - 1 {
-                    look.pause()?;
-                }
-            }
-            Ok(false)
+            let found = matching::select(look, matchers)?;
+            any_listed(look, &found, range)
         })
     }
 
@@ -218,12 +214,18 @@ impl FirstValues {
         Self { values: BTreeSet::new(), limit: limit.unwrap_or(usize::MAX), bytes: 0, memory }
     }
 
-    /// Adds a value unless it is empty, or `limit` others come before it.
+    /// Returns whether a value is not empty, and fewer than `limit` others come before it.
+    fn has_room_for(&self, value: &str) -> bool {
+        let is_before_last = || self.values.last().is_some_and(|last| value < last.as_str());
+        !value.is_empty() && (self.values.len() < self.limit || is_before_last())
+    }
+
+    /// Adds a value if there is room for it.
     fn add(&mut self, value: &str) -> Result<(), MemoryError> {
-        let is_full = self.values.len() >= self.limit;
-        if value.is_empty() || is_full && self.values.last().is_none_or(|last| value >= last.as_str()) {
+        if !self.has_room_for(value) {
             return Ok(());
         }
+        let is_full = self.values.len() >= self.limit;
         let bytes = self.bytes + value.len() + VALUE_OVERHEAD_BYTES;
         self.memory.grow_to(bytes as u64)?;
         if self.values.insert(value.to_owned()) {
@@ -236,18 +238,43 @@ impl FirstValues {
 
 /// The series that a label request is about.
 enum MatchedSeries {
+    /// All series, whatever their times.
     All,
+    /// Those of these series that [`is_listed`]. A wide selector has many series for each value, and one of them is enough, so their
+    /// times are tested only as far as needed.
     Some(RoaringBitmap),
 }
 
 impl MatchedSeries {
     /// Returns whether any of a pair's series is among them; every pair has series.
-    fn touches(&self, postings: &Postings) -> bool {
-        match self {
-            Self::All => true,
-            Self::Some(found) => postings.touches(found),
+    fn lists(
+        &self,
+        view: &mut impl SteppedView,
+        pair: u32,
+        range: TimeRange,
+    ) -> Result<bool, ViewInvalidated> {
+        let Self::Some(found) = self else { return Ok(true) };
+        let shared = view.state().index.postings(pair).shared_with(found);
+        any_listed(view, &shared, range)
+    }
+}
+
+/// Returns whether the series in any of some slots may have a sample in a range.
+fn any_listed(
+    view: &mut impl SteppedView,
+    slots: &RoaringBitmap,
+    range: TimeRange,
+) -> Result<bool, ViewInvalidated> {
+    for (position, slot) in slots.iter().enumerate() {
+        let state = view.state();
+        if state.slots.series_ref(slot).is_some_and(|series| is_listed(state, series, range)) {
+            return Ok(true);
+        }
+        if position % STEP_ITEMS == STEP_ITEMS - 1 {
+            view.pause()?;
         }
     }
+    Ok(false)
 }
 
 /// Returns the label names of a few series, without going through the values of other names.
@@ -263,21 +290,22 @@ fn any_of_name(
     view: &mut impl SteppedView,
     found: &MatchedSeries,
     name: u32,
+    range: TimeRange,
 ) -> Result<bool, ViewInvalidated> {
-    let values = view.state().index.pairs_of_name(name).len();
-    for from in (0..values).step_by(STEP_ITEMS) {
-        let index = &view.state().index;
-        let step = &index.pairs_of_name(name)[from..values.min(from + STEP_ITEMS)];
-        if step.iter().any(|pair| found.touches(index.postings(*pair))) {
+    for position in 0..view.state().index.pairs_of_name(name).len() {
+        let pair = view.state().index.pairs_of_name(name)[position];
+        if found.lists(view, pair, range)? {
             return Ok(true);
         }
-        view.pause()?;
+        if position % STEP_ITEMS == STEP_ITEMS - 1 {
+            view.pause()?;
+        }
     }
     Ok(false)
 }
 
-/// Finds the series that satisfy one of the selectors and may have a sample in the range; without selectors all series,
-/// when the head may have a sample in the range.
+/// Finds the series that satisfy one of the selectors, or all series without selectors; none unless the head may have a sample in
+/// the range.
 fn find(
     view: &mut impl SteppedView,
     selectors: &[Vec<Matcher>],
@@ -293,7 +321,7 @@ fn find(
     for matchers in selectors {
         found |= matching::select(view, matchers)?;
     }
-    keep_in_range(view, found, range).map(MatchedSeries::Some)
+    Ok(MatchedSeries::Some(found))
 }
 
 /// Finds the series that satisfy one of the selectors, or all without selectors, and may have a sample in the range.
@@ -302,13 +330,11 @@ pub(crate) fn find_listed(
     selectors: &[Vec<Matcher>],
     range: TimeRange,
 ) -> Result<RoaringBitmap, ViewInvalidated> {
-    match find(view, selectors, range)? {
-        MatchedSeries::Some(found) => Ok(found),
-        MatchedSeries::All => {
-            let all = view.state().index.all().clone();
-            keep_in_range(view, all, range)
-        }
-    }
+    let found = match find(view, selectors, range)? {
+        MatchedSeries::Some(found) => found,
+        MatchedSeries::All => view.state().index.all().clone(),
+    };
+    keep_in_range(view, found, range)
 }
 
 /// Finds the series whose labels are listed: those of [`find`], less those whose samples in the range are deleted.

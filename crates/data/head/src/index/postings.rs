@@ -119,16 +119,16 @@ impl Postings {
     /// Keeps only the slots of a set that are also here.
     pub(crate) fn intersect(&self, set: &mut RoaringBitmap) {
         match self.as_list() {
-            Ok(list) => *set = list.iter().copied().filter(|slot| set.contains(*slot)).collect(),
+            Ok(_) => *set = self.shared_with(set),
             Err(bitmap) => *set &= bitmap,
         }
     }
 
-    /// Returns whether a set holds one of the slots.
-    pub(crate) fn touches(&self, set: &RoaringBitmap) -> bool {
+    /// Returns the slots that are also in a set.
+    pub(crate) fn shared_with(&self, set: &RoaringBitmap) -> RoaringBitmap {
         match self.as_list() {
-            Ok(list) => list.iter().any(|slot| set.contains(*slot)),
-            Err(bitmap) => !bitmap.is_disjoint(set),
+            Ok(list) => list.iter().copied().filter(|slot| set.contains(*slot)).collect(),
+            Err(bitmap) => bitmap & set,
         }
     }
 
@@ -166,7 +166,7 @@ mod tests {
             let other: RoaringBitmap = other.into_iter().collect();
             prop_assert_eq!(set(&postings), model.clone());
             prop_assert_eq!(postings.len(), model.len());
-            prop_assert_eq!(postings.touches(&other), !model.is_disjoint(&other));
+            prop_assert_eq!(postings.shared_with(&other), &model & &other);
             let mut rest = other.clone();
             let mut common = other.clone();
             postings.remove_from(&mut rest);

@@ -119,6 +119,17 @@ proptest! {
                 let memory = QueryMemory::unlimited();
                 let series: Vec<_> = cache.series(&head, &selectors, range, limit, &memory).expect("few").collect();
                 prop_assert_eq!(series, head.series(&selectors, range, limit).expect("few"));
+                let listed = head.series(&selectors, range, None).expect("few");
+                let names: std::collections::BTreeSet<_> = listed.iter().flat_map(|labels| labels.iter().map(|(name, _)| name)).collect();
+                // Without selectors, the times of single series do not count.
+                if !selectors.is_empty() {
+                    prop_assert_eq!(head.label_names(&selectors, range, None).expect("few"), Vec::from_iter(names.clone()));
+                    for name in names {
+                        let values: std::collections::BTreeSet<_> = listed.iter().map(|labels| labels.get(name)).filter(|value| !value.is_empty()).collect();
+                        let first = Vec::from_iter(values.into_iter().take(limit.unwrap_or(usize::MAX)));
+                        prop_assert_eq!(head.label_values(name, &selectors, range, limit).expect("few"), first);
+                    }
+                }
                 for name in ["i", "parity", "other"] {
                     let values = cache.label_values(&head, name, &selectors, range, limit, &mut memory.empty()).expect("few");
                     prop_assert_eq!(values.to_vec(), head.label_values(name, &selectors, range, limit).expect("few"));
