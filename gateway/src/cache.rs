@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use block::{BlockError, RangeReader, coalesce, read_exact, slice};
+use block::{BlockError, CachedPage, RangeReader, UnpackedPage, coalesce, read_exact, slice};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use storage::MemoryCache;
@@ -64,21 +64,21 @@ impl CachedReader {
     }
 
     /// Reads cached pages from memory; returns those used for the second time.
-    fn read_memory(&self, keys: &[EntryKey], found: &mut [Option<Bytes>]) -> Vec<(EntryKey, Bytes)> {
+    fn read_memory(&self, keys: &[EntryKey], found: &mut [Option<CachedPage>]) -> Vec<(EntryKey, Bytes)> {
         let mut second = Vec::new();
         for (key, entry) in keys.iter().zip(found) {
-            let Some((bytes, usage)) = self.memory.get(key.name()) else { continue };
-            if usage == PageUse::Second {
+            let Some(page) = self.memory.get(key.name()) else { continue };
+            if let CachedPage::Packed(bytes) = &page {
                 second.push((key.clone(), bytes.clone()));
             }
-            *entry = Some(bytes);
+            *entry = Some(page);
             self.metrics.memory_hits.inc();
         }
         second
     }
 
     /// Reads missing pages from the disk cache.
-    async fn read_disk(&self, keys: &[EntryKey], found: &mut [Option<Bytes>]) {
+    async fn read_disk(&self, keys: &[EntryKey], found: &mut [Option<CachedPage>]) {
         let missing = missing_of(keys, found);
         let Some(dir) = self.dir.clone().filter(|_| !missing.is_empty()) else { return };
         let load = move || missing.into_iter().map(|(at, key)| (at, dir.load(&key))).collect::<Vec<_>>();
@@ -86,7 +86,7 @@ impl CachedReader {
             if let Some(bytes) = bytes {
                 self.metrics.disk_hits.inc();
                 self.memory.keep(keys[at].name(), bytes.clone());
-                found[at] = Some(bytes);
+                found[at] = Some(CachedPage::Packed(bytes));
             }
         }
     }
@@ -95,7 +95,7 @@ impl CachedReader {
     async fn read_store(
         &self,
         keys: &[EntryKey],
-        found: &mut [Option<Bytes>],
+        found: &mut [Option<CachedPage>],
         second: &mut Vec<(EntryKey, Bytes)>,
     ) -> Result<(), BlockError> {
         let missing = missing_of(keys, found);
@@ -118,7 +118,7 @@ impl CachedReader {
                 if self.memory.admit(key.name(), &part) == PageUse::Second {
                     second.push((key.clone(), part.clone()));
                 }
-                found[*at] = Some(part);
+                found[*at] = Some(CachedPage::Packed(part));
             }
         }
         Ok(())
@@ -143,15 +143,20 @@ impl RangeReader for CachedReader {
         self.joined.run(entry, || read_through(inner, dir, metrics, read)).await
     }
 
-    async fn read_parts(&self, key: &str, parts: &[Range<u64>]) -> Result<Vec<Bytes>, BlockError> {
+    async fn read_parts(&self, key: &str, parts: &[Range<u64>]) -> Result<Vec<CachedPage>, BlockError> {
         let keys: Vec<EntryKey> = parts.iter().map(|part| EntryKey::new(key, part.clone())).collect();
-        let mut found: Vec<Option<Bytes>> = vec![None; keys.len()];
+        let mut found: Vec<Option<CachedPage>> = vec![None; keys.len()];
         let mut second = self.read_memory(&keys, &mut found);
         self.read_disk(&keys, &mut found).await;
         self.read_store(&keys, &mut found, &mut second).await?;
         self.metrics.memory_bytes.set(self.memory.bytes() as i64);
         self.store(second).await;
         Ok(found.into_iter().map(|bytes| bytes.expect("the store gave what was missing")).collect())
+    }
+
+    fn keep_unpacked(&self, key: &str, range: Range<u64>, page: UnpackedPage) {
+        self.memory.keep_unpacked(EntryKey::new(key, range).name(), page);
+        self.metrics.memory_bytes.set(self.memory.bytes() as i64);
     }
 
     fn spool_dir(&self) -> Option<&std::path::Path> {
@@ -175,7 +180,7 @@ impl RangeReader for CachedReader {
     }
 }
 
-fn missing_of(keys: &[EntryKey], found: &[Option<Bytes>]) -> Vec<(usize, EntryKey)> {
+fn missing_of(keys: &[EntryKey], found: &[Option<CachedPage>]) -> Vec<(usize, EntryKey)> {
     let missing = keys.iter().zip(found).enumerate().filter(|(_, (_, bytes))| bytes.is_none());
     missing.map(|(at, (key, _))| (at, key.clone())).collect()
 }

@@ -4,9 +4,12 @@
 //! the trial or soon after its eviction, moves it to the main part, where the least recently used is evicted
 //! first, and signals that the caller should store it on disk too. So data that is read only once, however
 //! much, evicts nothing that is used repeatedly, and writes nothing.
+//!
+//! A page that is used again in the main part is unpacked there, so that further uses cost only the samples that they need.
 
 use std::collections::{HashSet, VecDeque};
 
+use block::{CachedPage, UnpackedPage};
 use bytes::Bytes;
 use model::lru::LruMap;
 use parking_lot::Mutex;
@@ -25,8 +28,6 @@ pub(crate) enum PageUse {
     First,
     /// The second use: store the page on disk.
     Second,
-    /// The third use, or a later one.
-    Later,
 }
 
 /// Cached pages, bounded by size.
@@ -37,7 +38,7 @@ pub(crate) struct PageMemory {
 
 struct PageMemoryState {
     trial: LruMap<EntryName, Bytes>,
-    kept: LruMap<EntryName, Bytes>,
+    kept: LruMap<EntryName, CachedPage>,
     remembered: NameHistory,
 }
 
@@ -76,15 +77,24 @@ impl PageMemory {
         Self { bytes_max, state: Mutex::new(state) }
     }
 
-    /// Returns a page and its number of uses.
-    pub(crate) fn get(&self, name: EntryName) -> Option<(Bytes, PageUse)> {
+    /// Returns a page; [`CachedPage::Packed`] at its second use.
+    pub(crate) fn get(&self, name: EntryName) -> Option<CachedPage> {
         let mut state = self.state.lock();
-        if let Some(bytes) = state.kept.get(&name) {
-            return Some((bytes.clone(), PageUse::Later));
+        if let Some(page) = state.kept.get(&name) {
+            return Some(page.clone());
         }
         let bytes = state.trial.remove(&name)?;
         state.keep(name, bytes.clone());
-        Some((bytes, PageUse::Second))
+        Some(CachedPage::Packed(bytes))
+    }
+
+    /// Replaces a page of the main part by its values.
+    pub(crate) fn keep_unpacked(&self, name: EntryName, page: UnpackedPage) {
+        let weight = page.size_bytes() as u64;
+        let mut state = self.state.lock();
+        if state.kept.contains(&name) {
+            state.kept.insert(name, CachedPage::Unpacked(page), weight);
+        }
     }
 
     /// Adds a page from the object store; returns its number of uses. Copies it, since `bytes` may be part of a much
@@ -97,7 +107,7 @@ impl PageMemory {
             let weight = copy.len() as u64;
             match usage {
                 PageUse::First => drop(state.trial.insert(name, copy, weight)),
-                _ => state.keep(name, copy),
+                PageUse::Second => state.keep(name, copy),
             }
         }
         usage
@@ -135,7 +145,7 @@ impl PageMemory {
 impl PageMemoryState {
     fn keep(&mut self, name: EntryName, bytes: Bytes) {
         let weight = bytes.len() as u64;
-        self.kept.insert(name, bytes, weight);
+        self.kept.insert(name, CachedPage::Reused(bytes), weight);
     }
 }
 
@@ -157,13 +167,13 @@ mod tests {
         let memory = PageMemory::new(8000);
         for hot in 0..50 {
             assert_eq!(memory.admit(name(hot), &page()), PageUse::First);
-            assert_eq!(memory.get(name(hot)), Some((page(), PageUse::Second)));
-            assert_eq!(memory.get(name(hot)), Some((page(), PageUse::Later)));
+            assert_eq!(memory.get(name(hot)), Some(CachedPage::Packed(page())));
+            assert_eq!(memory.get(name(hot)), Some(CachedPage::Reused(page())));
         }
         for scanned in 1000..3000 {
             assert_eq!(memory.admit(name(scanned), &page()), PageUse::First);
         }
-        assert!((0..50).all(|hot| memory.get(name(hot)) == Some((page(), PageUse::Later))));
+        assert!((0..50).all(|hot| memory.get(name(hot)) == Some(CachedPage::Reused(page()))));
         assert_eq!(memory.bytes(), 5000 + 1000);
         assert_eq!(memory.get(name(1000)), None);
         assert_eq!(memory.admit(name(1000), &page()), PageUse::Second, "it is remembered by its name");

@@ -5,11 +5,13 @@
 
 mod merge;
 mod pages;
+mod unpacked;
 mod value;
 mod waiting;
 mod write;
 
 pub(crate) use merge::{clip_chunks, merge_chunks};
 pub(crate) use pages::{ColumnPage, PageTable};
-pub(crate) use value::{decode_value, encode_value, join_value, seal_chunks};
+pub use unpacked::UnpackedPage;
+pub(crate) use value::{decode_body, decode_value, encode_value, join_value, seal_chunks};
 pub(crate) use write::{FileSink, write};

@@ -52,6 +52,7 @@ pub use build::{
     BlockInput, BlockSpec, BuiltBlock, ImportedSeries, SeriesAggregates, SeriesInput, build, build_imported,
     build_in_files, build_memory_bytes,
 };
+pub use chunks::UnpackedPage;
 pub use config::{
     AzureConfig, AzureCredentials, GcsConfig, ObjectStoreConfig, S3Config, S3Credentials, S3Encryption,
     S3Options, StoreTls, open_bucket, open_store,
@@ -67,7 +68,7 @@ pub use location::ObjectLocation;
 pub use merge::{
     DownsampleSpec, MergeInput, MergeOutput, MergedBlock, SplitLimits, StoredBlock, downsample, merge, split,
 };
-pub use range::{ObjectStoreReader, RangeReader, coalesce, divide_object, read_exact, slice};
+pub use range::{CachedPage, ObjectStoreReader, RangeReader, coalesce, divide_object, read_exact, slice};
 pub use reader::{BlockReader, BlockSeries, SelectLimits, SelectedSeries};
 pub use upload::{delete, delete_orphan, upload, upload_merged};
 pub use verify::{BlockVerification, verify};

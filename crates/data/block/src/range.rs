@@ -10,6 +10,7 @@ use model::ObjectMeta;
 use object_store::{ObjectStore, ObjectStoreExt, path::Path};
 
 use crate::blocking::on_blocking_thread;
+use crate::chunks::UnpackedPage;
 use crate::error::BlockError;
 use crate::location::ObjectLocation;
 use crate::spool::BlockSpool;
@@ -22,6 +23,17 @@ const READ_BYTES_MAX: u64 = 8 << 20;
 /// An object that is needed whole is read in parts of this size, of which one is on the heap.
 const OBJECT_PART_BYTES: u64 = 16 << 20;
 
+/// A page as a [`RangeReader`] has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CachedPage {
+    /// As it is stored.
+    Packed(Bytes),
+    /// The same for a page in repeated use, which the reader would like to get back through [`RangeReader::keep_unpacked`].
+    Reused(Bytes),
+    /// As it was given to [`RangeReader::keep_unpacked`].
+    Unpacked(UnpackedPage),
+}
+
 /// Where a block's bytes come from: the object store itself, or a cache in front of it.
 #[async_trait]
 pub trait RangeReader: Send + Sync {
@@ -31,19 +43,22 @@ pub trait RangeReader: Send + Sync {
     /// Kind `NotFound` when there is no such object, `Unavailable` when the store does not answer.
     async fn read(&self, key: &str, range: Range<u64>) -> Result<Bytes, BlockError>;
 
-    /// Reads parts of the object `key`, which ascend and do not overlap, and returns the bytes of each. The
-    /// caller has grouped parts that are worth one request; a cache keeps each part by itself and asks only for
+    /// Reads pages of the object `key`, which ascend and do not overlap. The
+    /// caller has grouped pages that are worth one request; a cache keeps each page by itself and asks only for
     /// those it lacks. Cancel-safe.
     ///
     /// # Errors
     /// Fails like [`RangeReader::read`]; `Corrupt` when the object ends before a part does.
-    async fn read_parts(&self, key: &str, parts: &[Range<u64>]) -> Result<Vec<Bytes>, BlockError> {
+    async fn read_parts(&self, key: &str, parts: &[Range<u64>]) -> Result<Vec<CachedPage>, BlockError> {
         let Some(first) = parts.first() else { return Ok(Vec::new()) };
         let Some(last) = parts.last() else { return Ok(Vec::new()) };
         let whole = first.start..last.end;
         let bytes = read_exact(self, key, whole.clone()).await?;
-        Ok(parts.iter().map(|part| slice(&bytes, &whole, part)).collect())
+        Ok(parts.iter().map(|part| CachedPage::Packed(slice(&bytes, &whole, part))).collect())
     }
+
+    /// Takes the values of a page that was returned as [`CachedPage::Reused`].
+    fn keep_unpacked(&self, _key: &str, _range: Range<u64>, _page: UnpackedPage) {}
 
     /// Drops cached copies of these bytes, since they did not match their checksums: the next read asks the store
     /// itself.

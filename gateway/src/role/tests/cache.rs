@@ -226,3 +226,17 @@ async fn a_temporary_file_that_cannot_be_written_is_counted() {
         assert_eq!(bench.metrics.cache.spool_failures.get() > 0, is_broken);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn pages_in_repeated_use_are_kept_unpacked_and_answer_alike() {
+    let bench = GatewayBench::new(GatewayConfig::default()).await;
+    let built = block_of(4, "a", 200);
+    bench.publish(&built).await;
+    let mut sizes = Vec::new();
+    let (expected, _) = bench.select(select_all(&[&built.meta])).await.expect("healthy");
+    for _ in 0..4 {
+        assert!(bench.select(select_all(&[&built.meta])).await.expect("healthy").0 == expected);
+        sizes.push(bench.metrics.cache.memory_bytes.get());
+    }
+    assert!(sizes[0] != sizes[1] && sizes[1] == sizes[3], "they are unpacked at the third use: {sizes:?}");
+}

@@ -58,18 +58,31 @@ pub(crate) fn decode_value(
     value: &[u8],
     range: &TimeRange,
 ) -> Result<Vec<EncodedChunk>, ValueError> {
+    decode_body(window_start_ms, check_value(value)?, range)
+}
+
+/// Checks a value, and returns it without its checksum.
+pub(super) fn check_value(value: &[u8]) -> Result<&[u8], ValueError> {
     let (body, crc) = value.split_last_chunk::<4>().ok_or(ValueError::MissingChecksum)?;
     let stored = u32::from_le_bytes(*crc);
     let computed = crc32c::crc32c(body);
     if stored != computed {
         return Err(ValueError::Checksum { computed, stored });
     }
+    Ok(body)
+}
+
+/// Like [`decode_value`], for a value that [`check_value`] has returned.
+pub(crate) fn decode_body(
+    window_start_ms: TimestampMs,
+    body: &[u8],
+    range: &TimeRange,
+) -> Result<Vec<EncodedChunk>, ValueError> {
     let mut cursor = ByteCursor::new(body);
     let mut chunks = Vec::new();
     while !cursor.is_at_end() {
-        let chunk =
-            decode_chunk(window_start_ms, &mut cursor).map_err(|source| ValueError::ChunkList { source })?;
-        if chunk.start_ms <= range.end && range.start <= chunk.end_ms {
+        let chunk = decode_chunk(window_start_ms, &mut cursor, range);
+        if let Some(chunk) = chunk.map_err(|source| ValueError::ChunkList { source })? {
             // Many values have one chunk, and a list's first growth would make room for four.
             if cursor.is_at_end() {
                 chunks.reserve_exact(1);
@@ -80,10 +93,12 @@ pub(crate) fn decode_value(
     Ok(chunks)
 }
 
+/// Reads the next chunk; `None` if it is outside the range.
 fn decode_chunk(
     window_start_ms: TimestampMs,
     cursor: &mut ByteCursor<'_>,
-) -> Result<EncodedChunk, ReadError> {
+    range: &TimeRange,
+) -> Result<Option<EncodedChunk>, ReadError> {
     let error = cursor.malformed("a chunk ends before it starts");
     let start_ms = window_start_ms.wrapping_add(cursor.signed()?);
     let end_ms = start_ms.wrapping_add(cursor.unsigned()? as i64);
@@ -91,9 +106,10 @@ fn decode_chunk(
         return Err(error);
     }
     let samples = cursor.u32()?;
+    let data = cursor.bytes()?;
+    let is_wanted = start_ms <= range.end && range.start <= end_ms;
     // A copy: a slice would keep its whole page alive.
-    let data = Bytes::copy_from_slice(cursor.bytes()?);
-    Ok(EncodedChunk { start_ms, end_ms, samples, data })
+    Ok(is_wanted.then(|| EncodedChunk { start_ms, end_ms, samples, data: Bytes::copy_from_slice(data) }))
 }
 
 #[cfg(test)]

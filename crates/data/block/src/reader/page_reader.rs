@@ -4,7 +4,6 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::{ErrorKind, TimeRange};
 use service::WorkLength;
@@ -13,10 +12,10 @@ use work_pool::WorkPool;
 use super::open_block::{Fetch, fetches};
 use super::{INLINE_PAGE_BYTES_MAX, READS_IN_FLIGHT_MAX, RowColumns, RowPart, by_row};
 use crate::blocking;
-use crate::chunks::{ColumnPage, PageTable, decode_value};
+use crate::chunks::{ColumnPage, PageTable, UnpackedPage, decode_body, decode_value};
 use crate::error::BlockError;
 use crate::location::ObjectLocation;
-use crate::range::RangeReader;
+use crate::range::{CachedPage, RangeReader};
 
 /// The samples of an opened block. Cheap to clone.
 #[derive(Clone)]
@@ -62,40 +61,56 @@ impl PageReader {
         range: TimeRange,
         pool: Option<WorkPool>,
     ) -> Result<Vec<RowPart>, BlockError> {
-        let table = Arc::clone(&self.table);
+        let reader = self.clone();
         let key = self.table.key();
         let ranges: Vec<Range<u64>> = fetch.iter().map(|(page, _)| page.bytes.clone()).collect();
         let parts = self.reader.read_parts(key, &ranges).await?;
-        let is_small = parts.iter().map(|part| part.len() as u64).sum::<u64>() <= INLINE_PAGE_BYTES_MAX;
+        let is_small =
+            ranges.iter().map(|bytes| bytes.end - bytes.start).sum::<u64>() <= INLINE_PAGE_BYTES_MAX;
         blocking::run(WorkLength::short_if(is_small), pool, key, move || {
             let mut rows = Vec::with_capacity(fetch.iter().map(|(_, wanted)| wanted.len()).sum());
-            for ((page, wanted), bytes) in fetch.iter().zip(parts) {
-                read_page(&table, page, wanted, bytes, &range, &mut rows)?;
+            for ((page, wanted), cached) in fetch.iter().zip(parts) {
+                reader.read_page(page, wanted, cached, &range, &mut rows)?;
             }
             Ok(rows)
         })
         .await
     }
-}
 
-/// Decodes one page and appends the wanted rows of it, each with its chunks of the range.
-fn read_page(
-    table: &PageTable,
-    page: &ColumnPage,
-    wanted: &[u32],
-    bytes: Bytes,
-    range: &TimeRange,
-    rows: &mut Vec<RowPart>,
-) -> Result<(), BlockError> {
-    let values = table.decode_page(page, bytes)?;
-    for row in wanted {
-        let value = &values[(row - page.rows.start) as usize];
+    /// Decodes one page and appends the wanted rows of it, each with its chunks of the range.
+    fn read_page(
+        &self,
+        page: &ColumnPage,
+        wanted: &[u32],
+        cached: CachedPage,
+        range: &TimeRange,
+        rows: &mut Vec<RowPart>,
+    ) -> Result<(), BlockError> {
+        let table = &self.table;
+        let values = match &cached {
+            CachedPage::Packed(bytes) | CachedPage::Reused(bytes) => {
+                table.decode_page(page, bytes.clone())?
+            }
+            CachedPage::Unpacked(_) => Vec::new(),
+        };
         let start_ms = table.window(page).start;
-        let chunks = decode_value(start_ms, value.data(), range).map_err(|e| {
-            let location = ObjectLocation::Value { column: table.column_name(page), row: *row };
-            BlockError::corrupt(table.key(), location, e)
-        })?;
-        rows.push((*row, table.content(page), chunks));
+        for row in wanted {
+            let position = (row - page.rows.start) as usize;
+            let chunks = match &cached {
+                CachedPage::Unpacked(unpacked) => decode_body(start_ms, unpacked.body(position), range),
+                _ => decode_value(start_ms, values[position].data(), range),
+            };
+            let chunks = chunks.map_err(|e| {
+                let location = ObjectLocation::Value { column: table.column_name(page), row: *row };
+                BlockError::corrupt(table.key(), location, e)
+            })?;
+            rows.push((*row, table.content(page), chunks));
+        }
+        if matches!(cached, CachedPage::Reused(_))
+            && let Some(unpacked) = UnpackedPage::from_values(&values)
+        {
+            self.reader.keep_unpacked(table.key(), page.bytes.clone(), unpacked);
+        }
+        Ok(())
     }
-    Ok(())
 }
