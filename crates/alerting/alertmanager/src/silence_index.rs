@@ -4,7 +4,6 @@
 
 mod lookup;
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -33,24 +32,40 @@ pub struct SilenceIndex {
 }
 
 impl SilenceIndex {
-    /// Updates the index from a state. Costs little when no silence has changed, and compiles only new patterns.
+    /// Updates the index from a state. Files only the silences that have changed, and compiles only new patterns.
     pub fn refresh(&mut self, state: &AlertmanagerState) {
         if self.compiled.iter().map(|(silence, _)| Arc::as_ptr(silence)).eq(state.silences().map(Arc::as_ptr))
         {
             return;
         }
-        let mut kept: HashMap<SilenceId, (Arc<StoredSilence>, CompiledMatchers)> =
-            self.compiled.drain(..).map(|entry| (entry.0.id, entry)).collect();
-        let mut sets = Vec::new();
+        let lookup = Arc::make_mut(&mut self.lookup);
+        let mut remove = |(silence, matchers): &(Arc<StoredSilence>, CompiledMatchers)| {
+            lookup.remove(&sets_of(silence.id, &silence.draft, matchers));
+        };
+        let mut known = std::mem::take(&mut self.compiled).into_iter().peekable();
+        self.compiled.reserve(known.len() + 1);
+        let mut added = Vec::new();
         for silence in state.silences() {
-            let matchers = match kept.remove(&silence.id) {
-                Some((known, matchers)) if known.draft.matcher_sets == silence.draft.matcher_sets => matchers,
+            // Most are unchanged, and their addresses show that without a look at them.
+            let is_unchanged = |(known, _): &(Arc<StoredSilence>, _)| Arc::ptr_eq(known, silence);
+            while let Some(gone) = known.next_if(|entry| !is_unchanged(entry) && entry.0.id < silence.id) {
+                remove(&gone);
+            }
+            if let Some(unchanged) = known.next_if(is_unchanged) {
+                self.compiled.push(unchanged);
+                continue;
+            }
+            let matchers = match known.next_if(|(known, _)| known.id == silence.id).inspect(&mut remove) {
+                Some((former, matchers)) if former.draft.matcher_sets == silence.draft.matcher_sets => {
+                    matchers
+                }
                 _ => compile(&silence.draft),
             };
-            sets.extend(sets_of(silence.id, &silence.draft, &matchers));
+            added.extend(sets_of(silence.id, &silence.draft, &matchers));
             self.compiled.push((Arc::clone(silence), matchers));
         }
-        self.lookup = Arc::new(SetLookup::new(sets));
+        known.for_each(|gone| remove(&gone));
+        lookup.add(&added);
     }
 
     /// Returns the silences that hide an alert at a time, sorted; at most 100 of them.
@@ -85,7 +100,7 @@ impl SilenceIndex {
     }
 
     /// Checks that a silence would not make alerts too slow to test. It gets `new_id`, and replaces the `edited` one.
-    /// Costs as much as a refresh after a change.
+    /// Near the limit it copies the lookup.
     ///
     /// # Errors
     /// If it raises the number of matchers that one alert is tested with beyond the limit.
@@ -96,11 +111,21 @@ impl SilenceIndex {
         draft: &SilenceDraft,
         now: TimestampMs,
     ) -> Result<(), InputError> {
+        let before = self.lookup.tested_matchers_max(now);
+        // Wherever its sets are filed, an alert is tested with each of them at most once.
+        if before + draft.matcher_sets.iter().map(Vec::len).sum::<usize>() <= TESTED_MATCHERS_MAX {
+            return Ok(());
+        }
+        let mut lookup = SetLookup::clone(&self.lookup);
         // A repeated request finds its own silence.
-        let others = self.lookup.sets().iter().filter(|set| set.id != new_id && Some(set.id) != edited);
-        let sets: Vec<CompiledSet> = others.cloned().chain(sets_of(new_id, draft, &compile(draft))).collect();
-        let tested = SetLookup::new(sets).tested_matchers_max(now);
-        if tested <= TESTED_MATCHERS_MAX || tested <= self.lookup.tested_matchers_max(now) {
+        for (silence, matchers) in &self.compiled {
+            if silence.id == new_id || Some(silence.id) == edited {
+                lookup.remove(&sets_of(silence.id, &silence.draft, matchers));
+            }
+        }
+        lookup.add(&sets_of(new_id, draft, &compile(draft)));
+        let tested = lookup.tested_matchers_max(now);
+        if tested <= TESTED_MATCHERS_MAX || tested <= before {
             return Ok(());
         }
         Err(InputError::TooManyMatchers(tested, TESTED_MATCHERS_MAX))
@@ -206,6 +231,36 @@ mod tests {
             assert_eq!(index.silenced_by(&labels, NOW), expected, "{value}");
             assert!(index.silenced_by(&labels, END).is_empty(), "{value}");
         }
+    }
+
+    #[test]
+    fn an_index_that_follows_changes_finds_what_a_new_one_finds() {
+        let matchers = [("a", Equal, "1"), ("a", Regex, "1|2"), ("b", Regex, "1.*"), ("b", NotEqual, "2")];
+        let stored = |number: usize, round: usize| {
+            let mut draft = draft(&[matchers[(number + round) % 4], matchers[number * round % 4]]);
+            draft.ends_at = TimestampMs(4 + ((number * 7 + round) % 5) as i64);
+            StoredSilence { id: id(number), draft, updated_at: TimestampMs(round as i64) }
+        };
+        let mut state = AlertmanagerState::default();
+        let mut index = SilenceIndex::default();
+        for round in 0..40 {
+            if round % 10 == 9 {
+                state = AlertmanagerState::default();
+            }
+            for number in [round * 5 % 12, round * 7 % 11] {
+                state.apply(AlertmanagerCommand::Restore(stored(number, round))).expect("there is room");
+            }
+            state.apply(AlertmanagerCommand::ExpireSilence { id: id(round * 5 % 12), at: NOW }).ok();
+            index.refresh(&state);
+            let mut fresh = SilenceIndex::default();
+            fresh.refresh(&state);
+            for (a, b) in [("1", "1"), ("1", "2"), ("2", "10"), ("3", "3")] {
+                let labels = LabelSet::from_pairs([("a", a), ("b", b)]);
+                assert_eq!(index.silenced_by(&labels, NOW), fresh.silenced_by(&labels, NOW), "round {round}");
+            }
+        }
+        index.refresh(&AlertmanagerState::default());
+        assert_eq!(format!("{:?}", index.lookup), format!("{:?}", SetLookup::default()), "nothing is left");
     }
 
     #[test]
