@@ -24,6 +24,13 @@ impl From<serde_saphyr::Location> for TextPosition {
     }
 }
 
+impl TextPosition {
+    /// Returns the position in a file that has this many lines before the text. An unknown position stays unknown.
+    pub(crate) fn below(self, lines: u64) -> Self {
+        Self { line: if self.line == 0 { 0 } else { self.line + lines }, ..self }
+    }
+}
+
 impl fmt::Display for TextPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "line {}, column {}", self.line, self.column)
@@ -62,6 +69,21 @@ pub enum ConfigError {
     /// The text parses but is invalid: all such errors, in the order of the checks.
     #[error("{}", list(.0))]
     Invalid(Vec<KeyError>),
+}
+
+impl ConfigError {
+    /// Moves all positions as [`TextPosition::below`] does.
+    pub(crate) fn below(mut self, lines: u64) -> Self {
+        match &mut self {
+            Self::Syntax { position, .. } => *position = position.below(lines),
+            Self::Invalid(errors) => {
+                for error in errors {
+                    error.position = error.position.map(|position| position.below(lines));
+                }
+            }
+        }
+        self
+    }
 }
 
 fn list(errors: &[KeyError]) -> String {

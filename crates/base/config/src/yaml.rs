@@ -14,7 +14,7 @@ use crate::check::ConfigErrors;
 use crate::error::{ConfigError, TextPosition};
 use crate::schema::YamlValue;
 pub(crate) use anchors::anchored_scalars;
-pub(crate) use document::YamlDocument;
+pub(crate) use document::{YamlDocument, split_documents};
 pub use reader::ValueReader;
 use reader::ValueSeed;
 pub use tree::YamlTree;
@@ -127,7 +127,7 @@ pub fn read_file<T: YamlValue + Default>(
 pub fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<Option<T>, ConfigError> {
     let document = YamlDocument::first(text);
     misplaced(&document.text, FileKind::Other).map_or(Ok(()), Err)?;
-    read_document(&document)
+    read_document(&document.text)
 }
 
 /// Reads all documents of a file that are not empty, which may be Kubernetes resources.
@@ -135,14 +135,16 @@ pub fn read_yaml<T: DeserializeOwned>(text: &str) -> Result<Option<T>, ConfigErr
 /// # Errors
 /// As [`read_yaml`].
 pub fn read_yaml_documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, ConfigError> {
-    let documents =
-        std::iter::successors(Some(YamlDocument::first(text)), |document| document.find_next(text));
-    documents.filter_map(|document| read_document(&document).transpose()).collect()
+    let mut values = Vec::new();
+    for document in split_documents(text) {
+        values.extend(read_document(document.text).map_err(|error| error.below(document.lines_before))?);
+    }
+    Ok(values)
 }
 
-fn read_document<T: DeserializeOwned>(document: &YamlDocument<'_>) -> Result<Option<T>, ConfigError> {
+fn read_document<T: DeserializeOwned>(text: &str) -> Result<Option<T>, ConfigError> {
     let mut file = None;
-    read_text(&document.text, &mut |deserializer| {
+    read_text(text, &mut |deserializer| {
         file = Option::deserialize(deserializer)?;
         Ok(())
     })?;

@@ -11,7 +11,7 @@ use crate::check::{ConfigErrors, KeyPath, given};
 use crate::error::{ConfigError, TextPosition};
 use crate::raw;
 use crate::schema::Section;
-use crate::yaml::{self, FileKind, YamlDocument};
+use crate::yaml::{self, FileKind};
 
 /// How many times aliases may enlarge a group: its limits count the text, and rulers hold the result.
 const EXPANSION_MAX: usize = 10;
@@ -51,7 +51,7 @@ pub fn parse_upload(body: &str) -> Result<(String, RuleFile), ConfigError> {
             ));
         }
     }
-    if YamlDocument::first(&text).find_next(&text).is_some() {
+    if yaml::split_documents(&text).len() > 1 {
         return Err(error_at(1, "there are several YAML documents: send each group in a request of its own"));
     }
     let file = parse_group(&text)?;
@@ -85,22 +85,32 @@ pub struct NamespaceDocument {
 /// As for [`super::parse`].
 pub fn parse_namespaces(text: &str) -> Result<Vec<NamespaceDocument>, ConfigError> {
     let mut namespaces = Vec::new();
-    for document in
-        std::iter::successors(Some(YamlDocument::first(text)), |document| document.find_next(text))
-    {
-        yaml::misplaced(&document.text, FileKind::Rules).map_or(Ok(()), Err)?;
-        let raw: raw::NamespaceFile = yaml::read(&document.text)?;
-        let mut errors = ConfigErrors::default();
-        raw.report(&KeyPath::root(), &mut errors);
-        let path = KeyPath::root().key("groups");
-        let has_groups = raw.groups.is_some();
-        let groups = read_groups(raw.groups, &path, &mut errors);
-        let warnings = errors.take_warnings();
-        let file = errors.into_result(RuleFile { groups, warnings })?;
-        namespaces
-            .push(NamespaceDocument { namespace: given(raw.namespace), file: has_groups.then_some(file) });
+    for document in yaml::split_documents(text) {
+        let lines = document.lines_before;
+        let mut namespace = parse_namespace(document.text).map_err(|error| error.below(lines))?;
+        let groups = namespace.file.iter_mut().flat_map(|file| &mut file.groups);
+        for rule in groups.flat_map(|group| &mut group.rules) {
+            let position = match rule {
+                RuleConfig::Recording(rule) => &mut rule.position,
+                RuleConfig::Alerting(rule) => &mut rule.position,
+            };
+            *position = position.below(lines);
+        }
+        namespaces.push(namespace);
     }
     Ok(namespaces)
+}
+
+fn parse_namespace(text: &str) -> Result<NamespaceDocument, ConfigError> {
+    yaml::misplaced(text, FileKind::Rules).map_or(Ok(()), Err)?;
+    let raw: raw::NamespaceFile = yaml::read(text)?;
+    let mut errors = ConfigErrors::default();
+    raw.report(&KeyPath::root(), &mut errors);
+    let has_groups = raw.groups.is_some();
+    let groups = read_groups(raw.groups, &KeyPath::root().key("groups"), &mut errors);
+    let warnings = errors.take_warnings();
+    let file = errors.into_result(RuleFile { groups, warnings })?;
+    Ok(NamespaceDocument { namespace: given(raw.namespace), file: has_groups.then_some(file) })
 }
 
 /// Reads a list of groups by namespace.

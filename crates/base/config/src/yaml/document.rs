@@ -10,42 +10,52 @@ pub(crate) struct YamlDocument<'a> {
     /// The document's text, with each line at its line number in the file.
     pub(crate) text: Cow<'a, str>,
     /// The line of the next non-empty document, counted from 1; it is not read.
-    ignored_from: Option<usize>,
+    ignored_from: Option<u64>,
+}
+
+/// One of the documents of a file whose documents are all read.
+pub(crate) struct DocumentPart<'a> {
+    pub(crate) text: &'a str,
+    /// How many lines of the file precede the text. Positions in the text lack them.
+    pub(crate) lines_before: u64,
+}
+
+/// Returns the non-empty documents of a text in one pass over it; one empty document if there are none.
+pub(crate) fn split_documents(text: &str) -> Vec<DocumentPart<'_>> {
+    let mut starts = vec![(0, 0)];
+    let mut at = 0;
+    for (index, line) in (0..).zip(text.split_inclusive('\n')) {
+        if is_marker(line) {
+            starts.push((at, index));
+        }
+        at += line.len();
+    }
+    let ends = starts.iter().skip(1).map(|(start, _)| *start).chain([text.len()]);
+    let mut documents = Vec::new();
+    for (number, (&(start, lines_before), end)) in starts.iter().zip(ends).enumerate() {
+        if !says_something(&text[start..end]) {
+            continue;
+        }
+        // Only directives and comments precede the first marker, and they belong to its document.
+        let (start, lines_before) =
+            if number == 1 && documents.is_empty() { (0, 0) } else { (start, lines_before) };
+        documents.push(DocumentPart { text: &text[start..end], lines_before });
+    }
+    if documents.is_empty() {
+        documents.push(DocumentPart { text: "", lines_before: 0 });
+    }
+    documents
 }
 
 impl<'a> YamlDocument<'a> {
     /// Finds the first non-empty document of a text.
     pub(crate) fn first(text: &'a str) -> Self {
-        Self::from_line(text, 1)
-    }
-
-    /// Finds the next non-empty document of the same text.
-    pub(crate) fn find_next(&self, text: &'a str) -> Option<Self> {
-        self.ignored_from.map(|line| Self::from_line(text, line))
-    }
-
-    fn from_line(text: &'a str, first_line: usize) -> Self {
-        let mut starts = vec![(0, 1)];
-        let mut at = 0;
-        for (index, line) in text.split_inclusive('\n').enumerate() {
-            if is_marker(line) {
-                starts.push((at, index + 1));
-            }
-            at += line.len();
-        }
-        let ends = starts.iter().skip(1).map(|(start, _)| *start).chain([text.len()]);
-        let parts = starts.iter().zip(ends).enumerate();
-        let mut documents = parts
-            .filter(|(_, ((start, line), end))| *line >= first_line && says_something(&text[*start..*end]));
-        let first = documents.next();
-        let ignored_from = documents.next().map(|(_, ((_, line), _))| *line);
-        let text = match first {
-            None => Cow::Borrowed(""),
-            // Only directives and comments precede the first marker.
-            Some((0 | 1, (_, end))) if first_line == 1 => Cow::Borrowed(&text[..end]),
-            Some((_, ((start, line), end))) => Cow::Owned("\n".repeat(line - 1) + &text[*start..end]),
+        let documents = split_documents(text);
+        let text = match documents[0] {
+            DocumentPart { text, lines_before: 0 } => Cow::Borrowed(text),
+            DocumentPart { text, lines_before } => Cow::Owned("\n".repeat(lines_before as usize) + text),
         };
-        Self { text, ignored_from }
+        Self { text, ignored_from: documents.get(1).map(|next| next.lines_before + 1) }
     }
 
     /// Returns what to log when a part of the file is not read.
@@ -95,5 +105,25 @@ mod tests {
             assert_eq!((document.text.as_ref(), document.ignored_from), (expected, ignored_from), "{text:?}");
             assert_eq!(document.warning().is_some(), ignored_from.is_some());
         }
+    }
+
+    #[test]
+    fn positions_in_later_documents_are_those_of_the_file() {
+        let text = "# one\n---\na: 1\n---\n# empty\n---\nb: [\n  2}\n";
+        let error = crate::read_yaml_documents::<serde::de::IgnoredAny>(text).expect_err("a wrong bracket");
+        assert!(error.to_string().starts_with("line 7,"), "{error}");
+
+        let document =
+            |expr: &str| format!("---\ngroups:\n- name: g\n  rules:\n  - record: r\n    {expr}: up\n");
+        let parse = crate::rules::uploads::parse_namespaces;
+        let read = parse(&document("expr").repeat(3)).expect("valid");
+        let line =
+            |one: &crate::rules::uploads::NamespaceDocument| match &one.file.as_ref()?.groups[0].rules[0] {
+                crate::rules::RuleConfig::Recording(rule) => Some(rule.position.line),
+                crate::rules::RuleConfig::Alerting(_) => None,
+            };
+        assert_eq!(read.iter().map(line).collect::<Vec<_>>(), [Some(6), Some(12), Some(18)]);
+        let error = parse(&(document("expr") + &document("exp"))).expect_err("an unknown key");
+        assert!(error.to_string().contains("line 12,"), "{error}");
     }
 }
