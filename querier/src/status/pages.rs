@@ -197,9 +197,9 @@ impl TargetsSource for AllTargets {
         let mut targets =
             if view.own.is_some() { self.own.targets(filter, clusters).await? } else { Targets::default() };
         let others = view.targets(&mut targets).await?;
-        targets
-            .active
-            .extend(others.into_iter().map(|target| ActiveTarget { is_remote: true, ..active(target) }));
+        for target in others {
+            targets.active.push(ActiveTarget { is_remote: true, ..active(target)? });
+        }
         Ok(targets)
     }
 

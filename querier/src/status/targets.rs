@@ -30,11 +30,21 @@ pub(crate) struct ScrapersPort {
     pub(crate) memory: Arc<MemoryPool>,
 }
 
+/// How the labels of active targets are sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LabelForm {
+    /// As they are stored, for this querier.
+    Packed,
+    /// As maps, which other clusters get.
+    Maps,
+}
+
 impl ScrapersPort {
     async fn ask(
         &self,
         scraper: &ClusterMember,
         filter: &TargetFilter,
+        form: LabelForm,
     ) -> Result<(TargetsResponse, ResponseReservation), ReportError> {
         let mut client = self.client(scraper)?;
         let request = TargetsRequest {
@@ -43,6 +53,7 @@ impl ScrapersPort {
             without_discovered_labels: filter.without_discovered_labels,
             dropped_limit: filter.dropped_max.map(|count| count as u64),
             reads_packed_labels: true,
+            reads_packed_active: form == LabelForm::Packed,
         };
         await_list(client.targets(request)).await
     }
@@ -60,9 +71,10 @@ impl ScrapersPort {
         &self,
         state: &ControlState,
         filter: &TargetFilter,
+        form: LabelForm,
     ) -> (Vec<wire::Target>, Targets) {
         let scrapers: Vec<&ClusterMember> = state.live(MemberRole::Scraper).collect();
-        let responses = join_all(scrapers.iter().map(|scraper| self.ask(scraper, filter))).await;
+        let responses = join_all(scrapers.iter().map(|scraper| self.ask(scraper, filter, form))).await;
         let mut active = Vec::new();
         let mut rest = Targets::default();
         for (scraper, response) in scrapers.into_iter().zip(responses) {
@@ -112,8 +124,8 @@ fn target_metadata(entry: wire::TargetMetadata) -> TargetMetadata {
 impl TargetsSource for ScrapersPort {
     async fn targets(&self, filter: &TargetFilter, _: &[String]) -> Result<Targets, StorageError> {
         let state = self.session.known_state()?;
-        let (reported, rest) = self.reported(&state, filter).await;
-        Ok(Targets { active: reported.into_iter().map(active).collect(), ..rest })
+        let (reported, rest) = self.reported(&state, filter, LabelForm::Packed).await;
+        Ok(Targets { active: reported.into_iter().map(active).collect::<Result<_, _>>()?, ..rest })
     }
 
     async fn metadata(
@@ -197,12 +209,25 @@ fn step(step: wire::RelabelStep) -> RelabelStep {
     }
 }
 
+/// Returns labels that were sent in either form.
+fn read_labels(
+    packed: &[u8],
+    map: impl IntoIterator<Item = (String, String)>,
+) -> Result<LabelSet, StorageError> {
+    if packed.is_empty() {
+        return Ok(LabelSet::from_pairs(map));
+    }
+    LabelSet::from_bytes(packed).map_err(|error| {
+        StorageError::with_source(ErrorKind::Corrupt, "a target's labels are malformed", error)
+    })
+}
+
 /// Converts a target from wire format to the API's type.
-pub(crate) fn active(target: wire::Target) -> ActiveTarget {
-    ActiveTarget {
+pub(crate) fn active(target: wire::Target) -> Result<ActiveTarget, StorageError> {
+    Ok(ActiveTarget {
         scrape_pool: target.scrape_pool,
-        discovered_labels: target.discovered_labels.into_iter().collect(),
-        labels: target.labels.into_iter().collect(),
+        discovered_labels: read_labels(&target.packed_discovered_labels, target.discovered_labels)?,
+        labels: read_labels(&target.packed_labels, target.labels)?,
         scrape_url: target.scrape_url,
         global_url: target.global_url,
         last_error: target.last_error,
@@ -213,7 +238,7 @@ pub(crate) fn active(target: wire::Target) -> ActiveTarget {
         scrape_timeout: target.scrape_timeout,
         scraper: target.scraper,
         is_remote: false,
-    }
+    })
 }
 
 /// Returns a dropped target; `None` if its labels are malformed.

@@ -113,6 +113,11 @@ fn estimate_map_bytes(labels: &LabelSet) -> usize {
     labels.iter().count() * LABEL_BYTES + 2 * labels.as_bytes().len()
 }
 
+/// Returns the same for labels that may be packed.
+fn estimate_bytes(labels: &LabelSet, is_packed: bool) -> usize {
+    if is_packed { 2 * labels.as_bytes().len() } else { estimate_map_bytes(labels) }
+}
+
 /// Returns the labels that a target has before or during relabeling, as they are shown.
 fn hide_secrets(labels: &LabelSet) -> LabelSet {
     if labels.iter().all(|(name, value)| hide_in_label(name, value) == value) {
@@ -153,9 +158,12 @@ impl ScrapeService {
                 } else {
                     hide_secrets(&status.discovered())
                 };
-                let label_bytes = estimate_map_bytes(&discovered) + estimate_map_bytes(&status.target.labels);
+                let label_bytes = [&discovered, &status.target.labels]
+                    .map(|labels| estimate_bytes(labels, request.reads_packed_active))
+                    .iter()
+                    .sum::<usize>();
                 reserve(&mut reservation, ENTRY_BYTES + label_bytes)?;
-                response.active.push(self.active(status, &discovered));
+                response.active.push(self.active(status, &discovered, request));
             }
         }
         response.active.sort_by(|a, b| (&a.scrape_pool, &a.scrape_url).cmp(&(&b.scrape_pool, &b.scrape_url)));
@@ -175,11 +183,7 @@ impl ScrapeService {
             if is_wanted && listed_bytes < listed_bytes_max {
                 let labels = hide_secrets(&target.discovered());
                 listed_bytes += labels.as_bytes().len();
-                let label_bytes = if request.reads_packed_labels {
-                    2 * labels.as_bytes().len()
-                } else {
-                    estimate_map_bytes(&labels)
-                };
+                let label_bytes = estimate_bytes(&labels, request.reads_packed_labels);
                 reserve(&mut reservation, size_of::<DroppedTarget>() + label_bytes)?;
                 response.dropped.push(dropped_to_wire(&target.job.job_name, &labels, request));
             } else {
@@ -192,13 +196,19 @@ impl ScrapeService {
         Ok(response)
     }
 
-    fn active(&self, status: &TargetStatus, discovered: &LabelSet) -> WireTarget {
+    fn active(&self, status: &TargetStatus, discovered: &LabelSet, request: &TargetsRequest) -> WireTarget {
         let target = &status.target;
         let last = status.last();
+        let mut labels = WireTarget::default();
+        if request.reads_packed_active {
+            labels.packed_discovered_labels = discovered.as_bytes().to_vec().into();
+            labels.packed_labels = target.labels.as_bytes().to_vec().into();
+        } else {
+            labels.discovered_labels = label_map(discovered).into_iter().collect();
+            labels.labels = label_map(&target.labels).into_iter().collect();
+        }
         WireTarget {
             scrape_pool: target.job.job_name.clone(),
-            discovered_labels: label_map(discovered).into_iter().collect(),
-            labels: label_map(&target.labels).into_iter().collect(),
             scrape_url: target.url.to_string(),
             global_url: target.url.to_string(),
             last_error: last.error,
@@ -208,6 +218,7 @@ impl ScrapeService {
             scrape_interval: model::time::format_duration_ms(target.interval_ms),
             scrape_timeout: model::time::format_duration_ms(target.timeout_ms),
             scraper: self.name.clone(),
+            ..labels
         }
     }
 }

@@ -178,9 +178,12 @@ fn wire_target(target: api::ActiveTarget, external: &ExternalLabels) -> wire::Ac
         "down" => TargetHealth::Down,
         _ => TargetHealth::UnknownHealth,
     };
+    let labels = target.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     wire::ActiveTarget {
-        discovered_labels: Some(text_labels(&target.discovered_labels)),
-        labels: Some(with_external(&target.labels, external)),
+        discovered_labels: Some(LabelSet {
+            labels: target.discovered_labels.iter().map(wire_label).collect(),
+        }),
+        labels: Some(with_external(&labels, external)),
         scrape_pool: target.scrape_pool,
         scrape_url: target.scrape_url,
         global_url: target.global_url,

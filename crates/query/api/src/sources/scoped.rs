@@ -24,9 +24,9 @@ pub async fn own_targets(
     let mut found = source.targets(&filter, clusters).await?;
     found.apply(&filter);
     if caller.own().limited().is_some() {
-        found
-            .active
-            .retain(|target| caller.own().contains(|label| target.labels.get(label).map(String::as_str)));
+        found.active.retain(|target| {
+            caller.own().contains(|label| Some(target.labels.get(label)).filter(|value| !value.is_empty()))
+        });
         // Its own monitors stay, so that one without targets shows.
         found.unlisted_dropped.retain(|pool, _| is_own_monitor(pool, caller));
         found.unlisted_dropped.values_mut().for_each(|count| *count = 0);

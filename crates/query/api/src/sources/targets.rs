@@ -16,9 +16,11 @@ use crate::encoding::as_json;
 #[serde(rename_all = "camelCase")]
 pub struct ActiveTarget {
     /// Labels before relabeling.
-    pub discovered_labels: BTreeMap<String, String>,
+    #[serde(serialize_with = "as_json::labels")]
+    pub discovered_labels: LabelSet,
     /// After relabeling, as its series carry them.
-    pub labels: BTreeMap<String, String>,
+    #[serde(serialize_with = "as_json::labels")]
+    pub labels: LabelSet,
     /// Its scrape job.
     pub scrape_pool: String,
     /// URL that is scraped.
@@ -89,7 +91,7 @@ impl Targets {
         let is_in_pool = |pool: &str| filter.scrape_pool.is_empty() || filter.scrape_pool == pool;
         self.active.retain(|target| !filter.without_active && is_in_pool(&target.scrape_pool));
         if filter.without_discovered_labels {
-            self.active.iter_mut().for_each(|target| target.discovered_labels.clear());
+            self.active.iter_mut().for_each(|target| target.discovered_labels = LabelSet::empty());
         }
         self.dropped.retain(|target| is_in_pool(&target.scrape_pool));
         self.unlisted_dropped.retain(|pool, _| is_in_pool(pool));

@@ -319,7 +319,7 @@ impl TargetsSource for TwoTargets {
     }
 
     async fn targets(&self, _: &TargetFilter, _: &[String]) -> Result<Targets, StorageError> {
-        let label = |name: &str, value: &str| [(name.to_owned(), value.to_owned())].into();
+        let label = |name: &str, value: &str| LabelSet::from_pairs([(name, value)]);
         let active = ActiveTarget {
             scrape_pool: "node".into(),
             discovered_labels: label("__address__", "h:1"),
