@@ -5,6 +5,7 @@
 //! 3. The logs that it leads are shipped, since the other ingesters may be stopping too.
 //! 4. Leadership goes to others: that costs writers a redirect instead of an election.
 //! 5. A group without other voters takes writes until the workers have stopped, so its log is shipped only then.
+//! 6. The shards write snapshots, so that the next start need not apply their logs again.
 
 mod wait;
 
@@ -14,13 +15,15 @@ use consensus::RaftGroup;
 use futures::future::join_all;
 use model::NodeId;
 use session::REPLICA_LAG_MAX;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::IngesterRole;
 use crate::shipping::last_round;
 
 /// How long a stopping node waits for others to take over what it leads.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long it writes snapshots. A shard that is not done by then applies its log again at the next start.
+const SNAPSHOTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl IngesterRole {
     /// Prepares the others for the stop of this node, as far as the time allows.
@@ -48,7 +51,19 @@ impl IngesterRole {
     /// Ships the last logs, stops all groups and closes the log. Call it after the workers have stopped.
     pub async fn stop(&self) {
         self.ship_led_logs(|group| !has_other_voters(group)).await;
+        if tokio::time::timeout(SNAPSHOTS_TIMEOUT, self.write_snapshots()).await.is_err() {
+            info!("the snapshots took too long; the next start will apply the log again");
+        }
         self.host.stop().await;
+    }
+
+    /// Writes one at a time, so that those which are done count when the time is up.
+    async fn write_snapshots(&self) {
+        for replica in self.shards.list() {
+            if let Err(error) = replica.group.shorten_replay().await {
+                warn!(error = %service::chain(&error), "no snapshot was written; the next start will apply the log again");
+            }
+        }
     }
 
     async fn ship_led_logs(&self, is_due: fn(&RaftGroup) -> bool) {

@@ -327,6 +327,25 @@ impl RaftGroup {
         self.inner.running.snapshot().await
     }
 
+    /// Writes a snapshot before a stop, if the next start would otherwise apply much of the log again. The log is kept. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`ConsensusError::Snapshot`]: the next start only takes longer.
+    pub async fn shorten_replay(&self) -> Result<(), ConsensusError> {
+        let running = &self.inner.running;
+        let shared = &running.machine.shared;
+        let _one = running.snapshots.lock().await;
+        if !shared.has_long_replay() || running.disk_is_full() || shared.unreadable.borrow().is_some() {
+            return Ok(());
+        }
+        let written = running.machine.write_snapshot().await;
+        written.map(drop).map_err(|source| ConsensusError::Snapshot {
+            group: running.id,
+            action: "write",
+            source,
+        })
+    }
+
     /// Starts a transfer of this leader's leadership to another voter. Returns before it is done.
     ///
     /// Until then this node refuses all commands. If the other node does not take over within a lease, any voter may be

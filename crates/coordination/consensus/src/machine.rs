@@ -37,6 +37,10 @@ const ORDERS_MAX: usize = 64;
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 /// Minimum bytes of commands applied between two snapshots, for each byte of the newest snapshot's stream.
 const LOG_BYTES_PER_SNAPSHOT_BYTE: u64 = 1;
+/// Fewer bytes of commands than this are applied again in a few milliseconds.
+const SHORT_REPLAY_BYTES_MAX: u64 = 1 << 20;
+/// Applying commands again costs as much as writing a snapshot that is about this many times as large.
+const SNAPSHOT_BYTES_PER_REPLAYED_BYTE: u64 = 8;
 /// Number of steps in which a frozen state is written before the thread yields.
 const STEPS_AT_ONCE: usize = 64;
 
@@ -316,6 +320,12 @@ impl MachineShared {
     /// keeps the work of snapshots in proportion to that of commands, however large the state is.
     fn due_after(&self) -> u64 {
         self.snapshot_after_bytes.max(LOG_BYTES_PER_SNAPSHOT_BYTE * self.newest_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Returns whether a snapshot would save the next start more work than it costs.
+    pub(crate) fn has_long_replay(&self) -> bool {
+        let worth_bytes = self.newest_bytes.load(Ordering::Relaxed) / SNAPSHOT_BYTES_PER_REPLAYED_BYTE;
+        self.bytes_since_snapshot.load(Ordering::Relaxed) > worth_bytes.max(SHORT_REPLAY_BYTES_MAX)
     }
 
     fn count(&self, bytes: u64) {

@@ -73,6 +73,24 @@ async fn one_host_alone_is_a_group_that_survives_restarts() {
     assert_eq!(cluster.agree_on(&all).await.len(), 40);
 }
 
+#[tokio::test]
+async fn a_stop_writes_a_snapshot_only_if_the_replay_would_be_long_and_keeps_the_log() {
+    let mut cluster = TestCluster::start(1, |_| {}).await;
+    let mut all = Vec::new();
+    for (filler_bytes, has_snapshot) in [(10, false), (200 << 10, true)] {
+        for number in 0..6 {
+            all.push(format!("{number} {}", "y".repeat(filler_bytes)));
+            cluster.propose(&all[all.len() - 1]).await;
+        }
+        cluster.nodes[&1].group.shorten_replay().await.unwrap();
+        cluster.kill(1, || false).await;
+        cluster.bring_up(1).await;
+        assert_eq!(cluster.agree_on(&all).await.len(), all.len());
+        let status = cluster.nodes[&1].group.status();
+        assert_eq!((status.snapshot_index.is_some(), status.purged_index), (has_snapshot, None));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killing_leaders_loses_nothing_that_was_acknowledged() {
     let mut cluster = TestCluster::start(3, |_| {}).await;
