@@ -14,6 +14,9 @@ use super::replica::BatchSubmission;
 
 /// How far apart the batches of one write tick may arrive, because the clocks and the work of their writers differ.
 const TICK_SPREAD: Duration = Duration::from_millis(20);
+/// How long batches wait for the next sender, when commits are faster than this. Independent senders come at random times, and with
+/// a shorter wait nearly each of them would get an entry of its own.
+const SENDER_WAIT_MIN: Duration = Duration::from_millis(10);
 /// The longest that a batch waits for an entry in flight or for other senders, when commits are fast.
 const WAIT_MAX: Duration = Duration::from_millis(40);
 /// The most that slow commits add to that.
@@ -71,7 +74,7 @@ impl EntryPace {
 
     /// Returns how long these batches wait for another one; `None` if no other sender is expected.
     pub(super) fn wait_for_sender(&self, batches: usize) -> Option<Duration> {
-        (batches < self.senders).then_some(self.commit_time)
+        (batches < self.senders).then_some(self.commit_time.max(SENDER_WAIT_MIN))
     }
 
     /// Records that an entry was answered while other senders were waiting.

@@ -92,6 +92,13 @@ async fn a_few_senders_share_their_entries_and_keep_their_rate() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn many_independent_senders_share_their_entries() {
+    let pauses_ms: Vec<u64> = (0..20).map(|sender| 70 + sender * 3).collect();
+    let (entries, batches) = entries_and_batches(&pauses_ms, &[], 1).await;
+    assert!(batches * 10 > entries * 14, "{batches} batches in {entries} entries");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rare_sender_hardly_delays_a_fast_one() {
     let (_, batches) = entries_and_batches(&[1, 200], &[], 4).await;
     assert!(batches > 3500, "{batches} batches");
