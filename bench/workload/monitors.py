@@ -36,7 +36,7 @@ def add_system_flags(parser: argparse.ArgumentParser, default: list[str]) -> Non
     parser.add_argument("--systems", nargs="+", choices=choices, default=default, help=f"by default {' '.join(default)}")
     parser.add_argument("--before", type=os.path.abspath, help=f"a second build, whose systems have the suffix {BEFORE}")
     parser.add_argument("--scrapers", type=int, default=2, help="of a cluster")
-    parser.add_argument("--shards", type=int, default=3, help="with which a cluster starts")
+    parser.add_argument("--shards", type=int, help="with which a cluster starts; by default as many as the binary chooses")
 
 
 def start_monitors(lab: Lab, args: argparse.Namespace, job: Job) -> list[System]:
@@ -58,7 +58,8 @@ def start_monitor(lab: Lab, name: str, args: argparse.Namespace, job: Job) -> Sy
             flag = f"--storage.block-duration={window}"
             return systems.standalone(lab, norn, flag, name=name, config=config, memory_limit=limits["standalone"])
     flag = f"--config.prometheus-file={lab.home / name}/prometheus.yml"
-    cluster = LocalCluster(lab, norn, flag, name=name, cluster={"shards": args.shards}, storage={"block_duration": window})
+    settings = {"shards": args.shards} if args.shards else {}
+    cluster = LocalCluster(lab, norn, flag, name=name, cluster=settings, storage={"block_duration": window})
     cluster.memory_limits = limits
     cluster.file("prometheus.yml", config)
     cluster.boot("gateway-0", "compactor-0", "ruler-0", *(f"scraper-{number}" for number in range(args.scrapers)))

@@ -209,7 +209,7 @@ ingester:
   # -- At least 3, and in three zones a multiple of 3. Replicas move before a pod goes; the preflight refuses a number that they do not fit on
   replicas: null
   # -- The least number of shards. They split by themselves, and never merge
-  shards: 3
+  shards: 1
   # -- Pushes wait up to 220 ms for one another, which saves processor time with many shards: docs/pushing.md
   joinPushes: false
   persistentVolume:

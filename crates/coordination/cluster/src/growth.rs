@@ -2,6 +2,7 @@
 //!
 //! The shard that takes a slot's samples today knows its series. So it decides for itself, and for the shards that wait for its slots.
 
+use model::ids::SLOT_COUNT;
 use model::{ShardId, TimestampMs};
 
 use crate::split::SHARDS_MAX;
@@ -9,6 +10,9 @@ use crate::{ControlCommand, ControlState, MemberRole, planner};
 
 /// A shard is split for the sake of new ingesters only above this part of the usual size: shards never merge.
 const SPREAD_PART: u64 = 16;
+/// While each ingester has every shard, more shards spread only the work of leaders, and each costs a call in every query and an
+/// entry in every write. That pays once the whole cluster has this part of a shard's usual size.
+const LEADERS_SPREAD_PART: u64 = 2;
 
 /// When shards are split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +34,10 @@ impl GrowthRule {
         let map = &state.shard_map;
         let ingesters = state.live(MemberRole::Ingester).filter(|member| !member.draining).count();
         let replicas = state.settings.as_ref().map_or(0, |settings| settings.replicas as usize);
-        // While each ingester has every shard, more shards spread nothing.
-        let may_spread = ingesters > replicas && self.series_max >= SPREAD_PART && is_above(SPREAD_PART);
+        let cluster_series = series.saturating_mul(SLOT_COUNT.into()) / u64::from(map.slots_of(shard).max(1));
+        let spreads_replicas = ingesters > replicas && is_above(SPREAD_PART);
+        let spreads_leaders = cluster_series > self.series_max / LEADERS_SPREAD_PART;
+        let may_spread = self.series_max >= SPREAD_PART && (spreads_replicas || spreads_leaders);
         let wanted = self.shards_min.max(if may_spread { ingesters } else { 0 });
         let widest = || map.shards.keys().rev().max_by_key(|shard| map.slots_of(**shard));
         is_above(1) || (map.shards.len() < wanted && widest() == Some(&shard))

@@ -49,8 +49,8 @@ pub use validation::{validate_file, validate_named_files};
 pub(crate) const BLOCK_DURATION_MS: u64 = 2 * 3_600_000;
 /// How many exemplars a cluster keeps, as with Prometheus.
 const EXEMPLARS_MAX: u32 = 100_000;
-/// How many shards a cluster of processes is bootstrapped with by default.
-const SHARDS: u32 = 4;
+/// How many shards a cluster is bootstrapped with by default. Shards split as the series grow, and never merge.
+const SHARDS: u32 = 1;
 /// The name of a cluster by default.
 pub const CLUSTER_NAME: &str = "norn";
 /// How many HTTP connections a process with a querier accepts by default, if it may open enough files.
@@ -442,17 +442,17 @@ fn merge(
 
 fn cluster_settings(mode: ProcessMode, config: &Config, block_duration: Option<Duration>) -> ClusterSettings {
     let norn = &config.norn;
-    let (shards, first_ingesters, drain_on_stop_ms) = match mode {
+    let (first_ingesters, drain_on_stop_ms) = match mode {
         ProcessMode::Standalone => {
             let name = STANDALONE.to_owned();
-            (1, vec![FirstIngester { node: NodeId(1), grpc_address: name.clone(), name }], None)
+            (vec![FirstIngester { node: NodeId(1), grpc_address: name.clone(), name }], None)
         }
-        ProcessMode::Role(_) => (SHARDS, first_ingesters(norn), norn.node.drain_on_stop_ms),
+        ProcessMode::Role(_) => (first_ingesters(norn), norn.node.drain_on_stop_ms),
     };
     let block_duration_ms = block_duration_ms(block_duration, norn);
     ClusterSettings {
         name: norn.cluster.name.clone().unwrap_or_else(|| CLUSTER_NAME.to_owned()),
-        shards: norn.cluster.shards.unwrap_or(shards),
+        shards: norn.cluster.shards.unwrap_or(SHARDS),
         replicas: norn.cluster.replicas.unwrap_or(cluster::settings::REPLICAS),
         block_duration_flag_ms: ms(block_duration),
         block_duration_ms,

@@ -298,15 +298,15 @@ fn a_shard_becomes_many_at_one_border_on_the_emptiest_nodes_and_no_split_follows
 fn series_that_were_given_away_cause_no_second_split() {
     let mut bench = PlannedCluster::new(&zones(3), 1);
     for now_ms in [0, 1000] {
-        bench.grow(GrowthRule { series_max: 3500, shards_min: 0 }, 1, now_ms);
-        assert_eq!(bench.state.shard_map.shards.len(), 2);
+        bench.grow(GrowthRule { series_max: 1500, shards_min: 0 }, 1, now_ms);
+        assert_eq!(bench.state.shard_map.shards.len(), 4);
     }
 }
 
 #[test]
 fn there_are_as_many_shards_as_asked_for_and_one_for_each_ingester_unless_they_are_tiny() {
     for (ingesters, shards_min, series, shards) in
-        [(3, 0, 100, 1), (3, 12, 0, 12), (6, 0, 100, 6), (6, 0, 1, 1)]
+        [(3, 0, 100, 1), (3, 0, 125, 3), (3, 0, 400, 3), (3, 12, 0, 12), (6, 0, 100, 6), (6, 0, 1, 1)]
     {
         let mut bench = PlannedCluster::new(&zones(ingesters), 1);
         bench.grow(GrowthRule { series_max: 1_000_000, shards_min }, series, 0);

@@ -17,7 +17,7 @@ use crate::settings::launcher_jobs::JOB;
 const OBJECTS: &str = "objects";
 /// The name under which the local cluster is bootstrapped.
 const CLUSTER_NAME: &str = "local";
-/// One shard per ingester: fewer, larger groups are cheaper than many small ones.
+/// One shard for each ingester, as a large cluster has, so that whichever of them is killed causes an election.
 const SHARDS: u32 = 3;
 
 /// Writes the section `norn` of one node's configuration.
