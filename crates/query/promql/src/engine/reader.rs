@@ -94,7 +94,10 @@ impl<'a> PlanReader<'a> {
         let windows = if long_selects.is_empty() { Vec::new() } else { self.long_windows(&local_plan) };
         let mut results = Vec::new();
         for long in &long_selects {
-            let window = windows.iter().find(|window| window.select == long.select);
+            let window = windows
+                .binary_search_by_key(&long.select, |window| window.select)
+                .ok()
+                .map(|at| &windows[at]);
             match Box::pin(self.read_long(&local_plan, long, window, budget)).await? {
                 LongSelection::Samples(set) => sets[long.select] = set,
                 LongSelection::Results(of_calls) => {
@@ -168,7 +171,7 @@ impl<'a> PlanReader<'a> {
     ) -> Result<Vec<SeriesSet>, QueryError> {
         let mut selects = Vec::with_capacity(plan.selects.len());
         for (index, request) in plan.selects.iter().enumerate() {
-            let is_long = long_selects.iter().any(|long| long.select == index);
+            let is_long = long_selects.binary_search_by_key(&index, |long| long.select).is_ok();
             selects.push(match self.summarized.get(plan, index).cloned() {
                 None if !is_long => self.data.select(request, &budget.memory),
                 set => Box::pin(std::future::ready(Ok(set.unwrap_or_default()))),

@@ -58,6 +58,8 @@ pub(super) struct Slicer {
     length_ms_max: i64,
     /// How short a slice may become after a limit was met, if that is less than `length_ms_min`.
     retry_ms_min: i64,
+    /// The length of all slices from the first limit on, if they may then be shorter than `length_ms_min`.
+    fallback_ms: Option<i64>,
     bytes_wanted: u64,
     bytes_max: u64,
     has_met_limit: bool,
@@ -87,6 +89,7 @@ impl Slicer {
             length_ms_min: config.slice_ms_min(),
             length_ms_max: day_ms.saturating_mul(GROWTH_MAX).max(span_ms(range) / SLICES_MIN),
             retry_ms_min: i64::MAX,
+            fallback_ms: None,
             bytes_wanted: config.slice_bytes.min(bytes_max),
             bytes_max,
             has_met_limit: false,
@@ -107,9 +110,9 @@ impl Slicer {
         }
     }
 
-    /// Gives all slices one length, whatever their size. Those that meet a limit are divided once.
-    fn fixed(self, length_ms: i64) -> Self {
-        Self { retry_ms_min: length_ms / RETRY_PARTS, ..self.within(length_ms, length_ms) }
+    /// Gives all slices one length from the first limit on, whatever their size. Those that meet a limit again are divided once.
+    fn falling_back_to(self, fallback_ms: Option<i64>) -> Self {
+        Self { fallback_ms, ..self }
     }
 
     /// Divides no day, until one has met a limit. Only whole days come as stored summaries, and the size of the samples before a day does
@@ -194,6 +197,15 @@ impl Slicer {
         self.takes_whole_days &= !self.is_at_day() || failed_ms > self.day_ms;
         self.has_met_limit = true;
         self.may_read_ahead = false;
+        if let Some(length_ms) = self.fallback_ms.take() {
+            self.length_ms = length_ms;
+            self.length_ms_min = length_ms;
+            self.length_ms_max = length_ms;
+            self.retry_ms_min = length_ms / RETRY_PARTS;
+            if is_too_large(&error) && failed_ms > length_ms {
+                return Ok(());
+            }
+        }
         if self.retry_ms_min < self.length_ms_min {
             self.length_ms_min = self.retry_ms_min;
             self.length_ms_max = self.retry_ms_min;

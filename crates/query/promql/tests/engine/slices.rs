@@ -228,6 +228,21 @@ async fn the_graph_of_a_window_as_long_as_itself_is_sliced() {
 }
 
 #[tokio::test]
+async fn the_graph_of_a_long_window_that_fits_reads_each_time_once() {
+    let ranges = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let noted = Arc::clone(&ranges);
+    let data = responding(move |request| {
+        noted.lock().push(request.range);
+        ready(Ok(SeriesSet::default()))
+    });
+    let times = QueryTimes { start_ms: END_MS - 7 * DAY_MS, step_ms: 10 * MINUTE_MS, steps: 7 * 144 + 1 };
+    let found = evaluate(&Engine::new(config(false)), data, "sum(increase(m_total[7d]))", times, false).await;
+    assert!(found.is_ok(), "{found:?}");
+    let read_ms: i64 = ranges.lock().iter().map(|range| range.end.ms_since(range.start)).sum();
+    assert!((13 * DAY_MS..15 * DAY_MS).contains(&read_ms), "{} days", read_ms / DAY_MS);
+}
+
+#[tokio::test]
 async fn slices_of_series_are_not_divided_further_when_the_results_fill_the_memory() {
     let selected = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let noted = Arc::clone(&selected);

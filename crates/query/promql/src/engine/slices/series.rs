@@ -5,6 +5,7 @@
 //! 3. Those are divided into [`super::ranges`] of labels. Each is selected for the whole range of time, evaluated and freed.
 //! 4. The functions' results take the place of the samples, and the query goes on as usual.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -90,9 +91,11 @@ struct SeriesSlicer<'a> {
 }
 
 impl PlanReader<'_> {
-    /// Returns the selects of a plan that have long windows, or many steps that cannot be evaluated in slices of time.
+    /// Returns, in their order, the selects of a plan that have long windows, or many steps that cannot be evaluated in slices of time.
     pub(crate) fn long_selects(&self, plan: &QueryPlan) -> Vec<LongSelect> {
         let range_ms_min = self.engine.config().long_range_ms();
+        // Both look at the whole query, and most queries need neither.
+        let may_slice_steps = LazyCell::new(|| self.has_separate_steps() && self.may_slice(plan));
         let mut by_select: BTreeMap<usize, Vec<WindowCall>> = BTreeMap::new();
         for (id, node) in self.expr.nodes() {
             let NodeKind::Call(_, args) = &node.kind else { continue };
@@ -104,16 +107,16 @@ impl PlanReader<'_> {
                     continue;
                 };
                 let is_long = plan[selector].reference.range_ms >= range_ms_min
-                    || span_ms(plan.selects[select].range) > range_ms_min
-                        && !(self.has_separate_steps() && self.may_slice(plan));
+                    || span_ms(plan.selects[select].range) > range_ms_min && !*may_slice_steps;
                 if is_long && self.summarized.get(plan, select).is_none() {
                     by_select.entry(select).or_default().push(WindowCall { node: id, selector });
                 }
             }
         }
-        by_select.retain(|select, calls| {
-            plan.nodes.iter().filter(|node| node.select == Some(*select)).count() == calls.len()
-        });
+        if !by_select.is_empty() {
+            let users = plan.count_users_of_selects();
+            by_select.retain(|select, calls| users[*select] == calls.len());
+        }
         by_select.into_iter().map(|(select, calls)| LongSelect { select, calls }).collect()
     }
 

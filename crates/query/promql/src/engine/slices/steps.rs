@@ -85,15 +85,13 @@ impl PlanReader<'_> {
         // Each slice reads the windows of its first step, so a shorter one would mostly read what the one before it has read.
         let first_step = self.plan_first_steps(plan, node, 1)?;
         let reach_ms = first_step.selects.iter().map(|select| span_ms(select.range)).max().unwrap_or(0);
-        let slicer = Slicer::new(range, config);
-        let slicer = match self.find_length_within_windows(plan, node, &first_step, reach_ms)? {
-            Some(length_ms) => slicer.fixed(length_ms),
-            None => slicer.within(
+        let slicer = Slicer::new(range, config)
+            .within(
                 reach_ms.max(grid.step_ms.saturating_mul(SLICE_STEPS_MIN)),
                 grid.step_ms.saturating_mul(SLICE_STEPS_MAX),
-            ),
-        };
-        let is_divided = slicer.length_ms_min < span_ms(range);
+            )
+            .falling_back_to(self.find_length_within_windows(plan, node, &first_step, reach_ms)?);
+        let is_divided = slicer.fallback_ms.unwrap_or(slicer.length_ms_min) < span_ms(range);
         Ok(is_divided.then_some(SlicedSteps { node, slicer, folding: None, rows_use: RowsUse::Answer }))
     }
 
@@ -107,8 +105,9 @@ impl PlanReader<'_> {
         plan.part(self.expr, &[task], self.engine.config())
     }
 
-    /// Returns the length of slices that are shorter than the longest window, `reach_ms`. The memory of summaries grows with the
-    /// steps, so there are such slices if a window has many steps, and all longer windows than a slice have summaries.
+    /// Returns the length of slices that are shorter than the longest window, `reach_ms`. They read the same days again and again,
+    /// so they are only for a query that has met a limit. The memory of summaries grows with the steps, so there are such slices
+    /// if a window has many steps, and all longer windows than a slice have summaries.
     fn find_length_within_windows(
         &self,
         plan: &QueryPlan,

@@ -33,7 +33,7 @@ pub(crate) struct LongWindow {
     pub(crate) folding: Folding,
 }
 
-/// Returns the windows of a plan that are at least so long. A select counts only if all of its selectors need the same summary.
+/// Returns the windows of a plan that are at least so long, in the order of their selects. A select counts only if all of its selectors need the same summary.
 pub(crate) fn find(
     expr: &Expr,
     plan: &QueryPlan,
@@ -67,9 +67,10 @@ pub(crate) fn find(
             window.selectors.push(selector);
         }
     }
-    windows.retain(|select, window| {
-        plan.nodes.iter().filter(|node| node.select == Some(*select)).count() == window.selectors.len()
-    });
+    if !windows.is_empty() {
+        let users = plan.count_users_of_selects();
+        windows.retain(|select, window| users[*select] == window.selectors.len());
+    }
     windows.into_values().collect()
 }
 
