@@ -164,7 +164,7 @@ async fn select(
         for_rule: false,
         for_grafana_rule: false,
         small_series_max: 0,
-        of: Some(Of::Blocks(BlockScope { ids: vec![meta.id.to_string()] })),
+        of: Some(Of::Blocks(BlockScope { ids: vec![meta.id.to_string()], small_series_max: 0 })),
     };
     let request =
         SelectRequest { scope: Some(scope), start_ms: 0, end_ms: i64::MAX, ..SelectRequest::default() };

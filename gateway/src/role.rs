@@ -84,6 +84,7 @@ impl Gateway {
             blocks,
             deletes: Arc::default(),
             selects: permits(),
+            small_selects: permits(),
             rule_selects: permits(),
             grafana_rule_selects: permits(),
             select_bytes_max: config.select_bytes_max,

@@ -9,6 +9,7 @@
 //! request to another.
 
 mod lists;
+mod size;
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -43,6 +44,7 @@ use crate::evaluate::BlocksOfRequest;
 use crate::frames::{SelectFrames, size_bytes};
 use crate::metrics::{GatewayMetrics, MethodLabel};
 use crate::select::{SelectQuery, refuse_read};
+use crate::store_service::size::SeriesLimit;
 
 /// How long a request waits until the gateway's catalogue reaches the version of the request.
 const CATALOGUE_WAIT: Duration = Duration::from_secs(5);
@@ -56,6 +58,8 @@ pub(crate) struct StoreService {
     pub(crate) blocks: Arc<OpenBlocks>,
     pub(crate) deletes: Arc<CompiledDeletes>,
     pub(crate) selects: Arc<Semaphore>,
+    /// Apart from `selects`, so that small panels do not wait behind large ones.
+    pub(crate) small_selects: Arc<Semaphore>,
     /// Apart from `selects`, so that rules do not wait behind dashboards.
     pub(crate) rule_selects: Arc<Semaphore>,
     pub(crate) grafana_rule_selects: Arc<Semaphore>,
@@ -131,16 +135,20 @@ impl StoreService {
     }
 
     /// Returns the limit of series for a request, in which 0 leaves the choice to this gateway.
-    fn choose_series_max(&self, series_limit: u64) -> usize {
-        if series_limit == 0 { self.select_series_max } else { series_limit as usize }
+    fn choose_limit(&self, scope: Option<&Scope>, series_limit: u64) -> SeriesLimit {
+        SeriesLimit::new(
+            scope,
+            if series_limit == 0 { self.select_series_max } else { series_limit as usize },
+        )
     }
 
     fn error_mapper(&self) -> BlockErrorMapper {
         BlockErrorMapper { catalogue: self.catalogue.clone() }
     }
 
-    async fn acquire_permit(&self, reader: ReaderClass) -> SelectPermit {
+    async fn acquire_permit(&self, reader: ReaderClass, limit: SeriesLimit) -> SelectPermit {
         let permits = match reader {
+            ReaderClass::Dashboard if limit.is_small() => &self.small_selects,
             ReaderClass::Dashboard => &self.selects,
             ReaderClass::GrafanaRule => &self.grafana_rule_selects,
             ReaderClass::Rule => &self.rule_selects,
@@ -151,6 +159,7 @@ impl StoreService {
     }
 
     async fn select_frames(&self, request: SelectRequest) -> Result<SelectStream, Status> {
+        let limit = self.choose_limit(request.scope.as_ref(), request.series_limit);
         let selection = SelectQuery {
             matchers: matchers_from_wire(&request.matchers).await?,
             range: TimeRange::from_ms(request.start_ms, request.end_ms),
@@ -160,16 +169,16 @@ impl StoreService {
                 coarsest_ms: request.resolution_most_ms,
             },
             summaries: request.summaries.as_ref().and_then(summaries_from_wire),
-            series_max: self.choose_series_max(request.series_limit),
+            series_max: limit.lowest(),
             bytes_max: self.select_bytes_max,
         };
         let reader = reader_from_wire(request.scope.as_ref());
         let requested = self.resolve_blocks(request.scope).await?;
-        let permit = self.acquire_permit(reader).await;
+        let permit = self.acquire_permit(reader, limit).await;
         // The select's own byte limit is already checked; together, selects and queries share the process's memory.
         let memory = self.engine.for_reader(reader).memory_up_to(u64::MAX);
-        let SelectedSeries { series, mut memory } =
-            selection.run(&self.blocks, &self.error_mapper(), requested, &memory).await?;
+        let selected = selection.run(&self.blocks, &self.error_mapper(), requested, &memory).await;
+        let SelectedSeries { series, mut memory } = selected.map_err(|error| limit.refuse(error.into()))?;
         self.metrics.series.inc_by(series.len() as u64);
         self.metrics.chunk_bytes.inc_by(series.iter().map(|series| size_bytes(series) as u64).sum());
         let frames = SelectFrames::new(series).map(move |frame| {
@@ -184,6 +193,7 @@ impl StoreService {
         let EvaluateRequest { scope, fragment, external_labels, series_limit, former_labels, .. } = request;
         let former = former_labels.into_iter().map(|label| (label.name, label.value));
         let reader = reader_from_wire(scope.as_ref());
+        let limit = self.choose_limit(scope.as_ref(), series_limit);
         let forms = Arc::new(FormReport::default());
         let data = BlocksOfRequest {
             requested: self.resolve_blocks(scope).await?,
@@ -193,13 +203,13 @@ impl StoreService {
                 ExternalLabels::new(&external_labels.into_iter().collect()).with_former(former),
             ),
             forms: Arc::clone(&forms),
-            series_max: self.choose_series_max(series_limit),
+            series_max: limit.lowest(),
             bytes_max: self.select_bytes_max,
         };
-        let permit = self.acquire_permit(reader).await;
+        let permit = self.acquire_permit(reader, limit).await;
         let engine = self.engine.for_reader(reader);
         let frames = engine.evaluate_fragment(Arc::new(SelectOnlyStorage(data)), &fragment).await;
-        let frames = frames.map_err(|error| refuse_read(&error.into_storage_error()))?;
+        let frames = frames.map_err(|error| limit.refuse(refuse_read(&error.into_storage_error())))?;
         let frames =
             frames.into_iter().flatten().map(|frame| EvaluateFrame { frame, ..EvaluateFrame::default() });
         let mut frames: Vec<EvaluateFrame> = frames.collect();
@@ -221,6 +231,7 @@ impl StoreService {
     ) -> Result<Response<T>, Status> {
         let label = match &result {
             Ok(_) => "ok",
+            Err(error) if proto::error::is_large_read(error) => "large",
             Err(error) => proto::error::row_of(proto::error::kind_of_status(error)).name,
         };
         self.metrics.requests.get_or_create(&MethodLabel { method, result: label }).inc();

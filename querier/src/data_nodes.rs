@@ -219,6 +219,23 @@ impl DataNodes {
         self.channel_of(&self.session.paths().to(address))
     }
 
+    /// Sends a request. If it is refused as large, it is sent again once the query is admitted as such.
+    async fn send_admitted<T, Fut: Future<Output = Result<T, CallError>>>(
+        &self,
+        options: ViewOptions<'_>,
+        client: StoreClient<Channel>,
+        send: &impl Fn(StoreClient<Channel>) -> Fut,
+    ) -> Result<T, CallError> {
+        match send(client.clone()).await {
+            Err(CallError::Status(status)) if proto::error::is_large_read(&status) => {
+                self.metrics.large_reads.inc()
+            }
+            response => return response,
+        };
+        options.admission.before_large_read().map_err(CallError::Local)?;
+        send(client).await
+    }
+
     pub(crate) fn channel_of(&self, path: &PeerPath) -> Result<Channel, StorageError> {
         let channel = self.session.paths().channel(path);
         channel.map_err(|error| {

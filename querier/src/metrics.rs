@@ -51,7 +51,7 @@ service::metrics! {
         cache_hits: Counter = "norn_query_result_cache_hits",
         /// Queries that got the answer of an equal query
         shared: Counter = "norn_query_shared_answers",
-        /// Requests that a leader found large, so that their query moved to the lane of large ones
+        /// Requests that a leader or a gateway found large, so that their query moved to the lane of large ones
         pub(crate) large_reads: Counter = "norn_querier_large_reads",
         /// Attempts of queries that lacked memory because of other queries
         shortages: Counter = "norn_querier_memory_shortages",

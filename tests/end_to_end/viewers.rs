@@ -61,9 +61,12 @@ async fn only_large_queries_of_people_move_to_their_lane() {
     until("the rule's result", async || check("total", "", "2100").await).await;
     assert_eq!(check("sum(pods{pod=~'1.'})", "", "10").await, Ok(()));
     assert_eq!(api.own_metric(LARGE_READS).await, 0);
+    // A hundred series are many at 30,000 steps.
+    assert_eq!(check("sum(last_over_time(pods{pod=~'1..'}[5m:10ms]))", "", "100").await, Ok(()));
+    assert_eq!(api.own_metric(LARGE_READS).await, 1);
     let crowd = ["true", "false"].repeat(4).into_iter().map(|pushdown| check("sum(pods)", pushdown, "2100"));
     assert_eq!(join_all(crowd).await, vec![Ok(()); 8]);
-    assert!(api.own_metric(LARGE_READS).await >= 8);
+    assert!(api.own_metric(LARGE_READS).await >= 9);
     let (_, metrics) = api.get("/metrics").await.expect("an answer");
     for pool in ["rules", "people"] {
         let name = format!("norn_work_pool_wait_seconds_count{{pool=\"{pool}\"}} ");

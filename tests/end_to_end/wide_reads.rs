@@ -95,3 +95,44 @@ async fn a_list_of_many_frames_is_whole_and_can_be_blocked() {
     })
     .await;
 }
+
+/// Starts a standalone whose queries have room for about two reads of all wide series.
+async fn start_with_little_memory(dir: &std::path::Path, config: &str) -> NornProcess {
+    fs::write(dir.join("norn.yml"), config).expect("a file");
+    let flags =
+        ["--config.file=norn.yml", "--query.max-total-memory-bytes=48MB", "--query.max-memory-bytes=48MB"];
+    let norn = NornProcess::standalone(dir, free_ports(1), &flags).await;
+    write_wide_series(&norn.address).await;
+    norn
+}
+
+#[tokio::test]
+async fn reads_that_fit_alone_wait_for_each_other() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let norn = start_with_little_memory(dir.path(), "{}").await;
+    let api = norn.api();
+    let federate = async || {
+        let (status, text) = api.ask("/federate", &[ALL]).await.expect("an answer");
+        assert_eq!(status, 200, "{text:.300}");
+        text.lines().filter(|line| line.starts_with("wide{")).count()
+    };
+    assert_eq!(futures::future::join_all([(); 8].map(|()| federate())).await, [SERIES; 8]);
+}
+
+#[tokio::test]
+async fn large_rules_of_one_group_wait_for_each_other() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let rule = |n| format!("{{record: r{n}, expr: 'count(wide * on (statement) (wide + {n}))'}}");
+    let rules =
+        format!("groups: [{{name: g, interval: 20s, rules: [{}]}}]", [0, 1, 2, 3].map(rule).join(", "));
+    fs::write(dir.path().join("rules.yml"), rules).expect("a file");
+    let norn = start_with_little_memory(dir.path(), "rule_files: [rules.yml]").await;
+    let api = norn.api();
+    until("the results of all rules", async || {
+        let groups = api.data("/api/v1/rules", &[]).await?;
+        assert!(!groups.to_string().contains("memory"), "{groups}");
+        let data = api.data("/api/v1/query", &[("query", "sum({__name__=~'r.'})")]).await?;
+        if data["result"][0]["value"][1] == (4 * SERIES).to_string() { Ok(()) } else { Err(data.to_string()) }
+    })
+    .await;
+}

@@ -259,7 +259,7 @@ fn scope(metas: &[&BlockMeta], version: u64) -> Option<Scope> {
         for_rule: false,
         for_grafana_rule: false,
         small_series_max: 0,
-        of: Some(Of::Blocks(BlockScope { ids })),
+        of: Some(Of::Blocks(BlockScope { ids, small_series_max: 0 })),
     })
 }
 
@@ -399,7 +399,7 @@ async fn requests_that_cannot_be_answered_say_why() {
         for_rule: false,
         for_grafana_rule: false,
         small_series_max: 0,
-        of: Some(Of::Blocks(BlockScope { ids: vec!["x".into()] })),
+        of: Some(Of::Blocks(BlockScope { ids: vec!["x".into()], small_series_max: 0 })),
     };
     check(SelectRequest { scope: Some(id), ..Default::default() }, Code::InvalidArgument, "\"x\"").await;
     let pattern = Matcher { op: 2, name: "pod".into(), value: "(".into() };

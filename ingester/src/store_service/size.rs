@@ -1,6 +1,6 @@
 //! Refuses a read that was admitted as small once it turns out to be large, so that its querier admits it again.
 //!
-//! The size is the number of series, since most of a read's cost is for each series and not for each sample.
+//! The querier says how many series a small read may match, which is fewer for many steps or a long range.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -18,7 +18,7 @@ use proto::error::is_memory_busy;
 use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{BlockScope, Scope};
-use storage::{MemoryError, ReaderClass, StorageError};
+use storage::{MemoryError, StorageError};
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -170,8 +170,8 @@ impl DataNodes {
             unread_blocks.len(),
             blocks.len()
         );
-        // The query of a person then waits for memory, and does not go on without the blocks.
-        match last_shortage.filter(|_| options.admission.reader() == ReaderClass::Dashboard) {
+        // The query then waits for memory, and does not go on without the blocks.
+        match last_shortage {
             Some(shortage) => Err(StorageError::with_source(ErrorKind::Unavailable, text, shortage)),
             None => Err(StorageError::new(ErrorKind::Unavailable, text)),
         }
@@ -227,8 +227,14 @@ impl DataNodes {
             return Err(GatewayFailure::Retryable(error));
         };
         options.admission.before_remote_read(RemoteSource::Gateways).map_err(GatewayFailure::Final)?;
-        let ids = blocks.iter().map(|block| block.id.to_string()).collect();
-        let scope = request_scope(options, Of::Blocks(BlockScope { ids }));
+        let ids: Vec<String> = blocks.iter().map(|block| block.id.to_string()).collect();
+        let send = |client| {
+            let small_series_max = options.admission.small_series_max().unwrap_or(0);
+            call(
+                client,
+                request_scope(options, Of::Blocks(BlockScope { ids: ids.clone(), small_series_max })),
+            )
+        };
         let address = &member.grpc_address;
         let paths = self.session.paths();
         let mut path = paths.to(address);
@@ -240,7 +246,7 @@ impl DataNodes {
             let client = store_client(options, noticing(noticing(channel, options.begun), Some(&begun)));
             tokio::select! {
                 biased;
-                response = call(client, scope.clone()) => break response,
+                response = self.send_admitted(options, client, &send) => break response,
                 // The link has failed, and the gateway may be well. It gets the request once more, on the new path.
                 () = paths.replaced(&path), if may_change_path => {}
                 // The probe connects directly, so it says nothing about a gateway behind a relay.

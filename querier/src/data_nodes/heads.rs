@@ -25,7 +25,7 @@ use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use proto::connect::{Channel, noticing};
-use proto::error::{is_large_read, is_unreachable};
+use proto::error::is_unreachable;
 use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
 use proto::store::{Consistency, Scope, ShardScope, ShardsScope};
@@ -318,7 +318,7 @@ where
         }
     }
 
-    /// Sends one request. If the replica refuses it as large, it is sent again once the query is admitted as such.
+    /// Sends one request.
     async fn send(
         &self,
         channel: Channel,
@@ -333,12 +333,8 @@ where
             _ => Of::Shards(ShardsScope { shards: heads.iter().map(scope).collect() }),
         };
         let client = store_client(self.options, noticing(channel, Some(begun)));
-        match (self.call)(client.clone(), request_scope(self.options, of.clone())).await {
-            Err(CallError::Status(status)) if is_large_read(&status) => self.nodes.metrics.large_reads.inc(),
-            response => return response,
-        };
-        self.options.admission.before_large_read().map_err(CallError::Local)?;
-        (self.call)(client, request_scope(self.options, of)).await
+        let send = |client| (self.call)(client, request_scope(self.options, of.clone()));
+        self.nodes.send_admitted(self.options, client, &send).await
     }
 
     /// Returns how stale an answer may be. Each request decides this anew, because a hung replica keeps its round open.

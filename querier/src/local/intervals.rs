@@ -94,6 +94,8 @@ pub(crate) async fn find(
     request: &SelectRequest,
     memory: &QueryMemory,
 ) -> Result<FetchedSeries, StorageError> {
+    view.admission.note_steps(request.steps);
+    view.admission.note_range(request.range);
     let first = plan(view, request).await?;
     let mut by_resolution: BTreeMap<i64, Vec<&BlockMeta>> = BTreeMap::new();
     for meta in hidden(view, request.range, first.resolution) {

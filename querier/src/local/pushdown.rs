@@ -208,6 +208,8 @@ impl SpanOwner {
         range: TimeRange,
         memory: &QueryMemory,
     ) -> Result<Option<ResultFrames>, StorageError> {
+        let (Self::Heads(HeadGroup { view, .. }) | Self::Blocks(view)) = self;
+        view.admission.note_range(range);
         match self {
             Self::Heads(group) => evaluate_over_heads(group, fragment, range, memory).await,
             Self::Blocks(view) => Box::pin(evaluate_over_blocks(view, fragment, range, memory)).await,

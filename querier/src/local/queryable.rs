@@ -116,6 +116,7 @@ impl Queryable for ClusterView {
     }
 
     fn partitions_of(&self, selects: &[SelectRequest]) -> Vec<SeriesPartition> {
+        selects.iter().for_each(|select| self.admission.note_steps(select.steps));
         pushdown::partition_series(self, covering_range(selects))
     }
 

@@ -94,6 +94,7 @@ async fn examine<T: Send + 'static>(
         matchers: matchers.to_vec(),
         range,
         wanted: WantedSamples::All,
+        steps: 1,
         aggregate: IntervalAggregate::Last,
         resolution: ResolutionRange::default(),
         series_limit: None,

@@ -51,7 +51,7 @@ use crate::sources::{ClusterMark, KnownCluster, SourceChanges, SourceOptions, ma
 use crate::status::alarms::FiringAlarms;
 use crate::status::pages::{ListAlertmanagers, label_alerts, label_targets, mark_own_groups};
 use crate::status::rules::RulersPort;
-use crate::status::targets::ScrapersPort;
+use crate::status::targets::{LabelForm, ScrapersPort};
 use crate::status::usage_of_cluster::AnyUsage;
 
 /// How often to check for changes.
@@ -133,6 +133,7 @@ async fn select_request(wire: &store::SelectRequest) -> Result<SelectRequest, St
         matchers: matchers_from_wire(&wire.matchers).await?,
         range: TimeRange::from_ms(wire.start_ms, wire.end_ms),
         wanted: if wire.newest_only { WantedSamples::Newest } else { WantedSamples::All },
+        steps: 1,
         aggregate: IntervalAggregate::from_code(wire.aggregate)
             .map(|aggregate| if wire.skips_markers { aggregate.skipping_markers() } else { aggregate })
             .ok_or_else(|| missing("a known aggregate"))?,
@@ -524,7 +525,7 @@ impl ClustersApi for ClustersService {
         let mut rest = Targets::default();
         if let Some(own) = &view.own {
             let filter = TargetFilter { dropped_max: Some(0), ..TargetFilter::default() };
-            (active, rest) = self.scrapers.reported(&own.view.state, &filter).await;
+            (active, rest) = self.scrapers.reported(&own.view.state, &filter, LabelForm::Maps).await;
             label_targets(&mut active, &own.view.external);
         }
         active.extend(view.targets(&mut rest).await.map_err(|error| refused(&error.into()))?);

@@ -448,6 +448,7 @@ mod tests {
                 matchers,
                 range: TimeRange::from_ms(0, end_ms),
                 wanted: WantedSamples::All,
+                steps: 1,
                 aggregate: IntervalAggregate::Last,
                 resolution: ResolutionRange::default(),
                 series_limit: None,

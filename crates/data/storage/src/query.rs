@@ -101,6 +101,8 @@ pub struct SelectRequest {
     pub range: TimeRange,
     /// Which samples of the range are needed.
     pub wanted: WantedSamples,
+    /// At how many times the caller evaluates each series. It changes no result, but tells how large the query is.
+    pub steps: usize,
     /// Which value of an interval is needed, where data is downsampled.
     pub aggregate: IntervalAggregate,
     /// How coarse the samples may be.

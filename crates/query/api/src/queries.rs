@@ -4,8 +4,9 @@
 //! one and usually takes its answer (`sharing`). Otherwise it waits for a permit in the local lane of its `gate`, where each tenant has
 //! a queue (`fair_semaphore`), and is evaluated over a new view of the data. When it turns out to need another source, or to be large,
 //! it exchanges its permit for one in the lane of such queries. If that lane is full, its `context` discards the attempt, and the query
-//! waits there and begins again. A query is *large* if one request to a leader, here or in another cluster, matches more than 2,000
-//! series. A query that lacks memory because of others also begins again as a large one, and fewer of those run (`shortage`). While a
+//! waits there and begins again. A query is *large* if one request to a leader or a gateway, here or in another cluster, matches more than
+//! 2,000 series, or fewer with many steps or a long range. Any query or read that lacks memory because of others also begins again
+//! as a large one, and fewer of those run in its lane (`shortage`). While a
 //! query runs, its long work gets time slices on the threads of a `work_pool`, and a read of blocks waits for a permit
 //! of its gateway. So a query waits in four places: for an equal query, a lane, a thread and a gateway, and one timeout
 //! covers them all. However the query ends, its permit is released and its entry removed. If its caller leaves, the

@@ -96,6 +96,7 @@ async fn select_within(
         matchers: vec![Matcher::equal("__name__", "up")],
         range: TimeRange::from_ms(0, 40),
         wanted: WantedSamples::All,
+        steps: 1,
         aggregate: IntervalAggregate::Last,
         resolution: ResolutionRange::default(),
         series_limit: None,

@@ -195,3 +195,21 @@ async fn the_cold_blocks_of_a_week_cost_two_round_trips() {
     assert_eq!(bench.select_bytes(select_all(&metas)).await.0, 2);
     assert_eq!(began.elapsed().as_millis() / round_trip.as_millis(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_read_that_was_admitted_as_small_is_refused_as_large_before_its_samples_are_read() {
+    let bench = GatewayBench::new(GatewayConfig::default()).await;
+    let built = block_of(4, "a", 200);
+    bench.publish(&built).await;
+    let select = async |small_series_max, series_limit| {
+        let mut request = SelectRequest { series_limit, ..select_all(&[&built.meta]) };
+        let ids = vec![built.meta.id.to_string()];
+        request.scope.as_mut().expect("a scope").of = Some(Of::Blocks(BlockScope { ids, small_series_max }));
+        bench.client.clone().select(request).await.map(drop)
+    };
+    assert!(proto::error::is_large_read(&select(199, 0).await.expect_err("it is large")));
+    assert_eq!(bench.metrics.cache.memory_bytes.get(), 0, "no page was read");
+    let too_many = select(199, 100).await.expect_err("there are too many");
+    assert_eq!(proto::error::kind_of_status(&too_many), model::ErrorKind::TooManySeries);
+    select(200, 0).await.expect("it is small");
+}

@@ -74,6 +74,7 @@ async fn select(
         matchers: matchers.clone(),
         range,
         wanted: WantedSamples::All,
+        steps: 1,
         aggregate,
         resolution,
         series_limit: None,

@@ -9,10 +9,11 @@
 //!
 //! Dropping the context frees the permit, even while a view lives on.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use model::ErrorKind;
+use model::{ErrorKind, TimeRange};
 use parking_lot::Mutex;
 use promql::BypassObserver;
 use storage::{MemoryError, ReaderClass, StorageError};
@@ -21,17 +22,22 @@ use tokio::time::Instant;
 
 use super::fair_semaphore::QueueOptions;
 use super::gate::{GateLane, LanePermit, QueryGate, RemoteSource};
+use super::shortage::Shortage;
 use crate::{ApiError, AskedQuery, ReadScope};
 
 /// How many views a query tries under one permit, when each becomes too old while it is read.
 const VIEWS_MAX: usize = 3;
-/// A query is large if one request to a leader matches more series than this. A leader reads this many in a few
+/// A query is large if one request to a leader or a gateway matches more series than this. A leader reads this many in a few
 /// milliseconds.
 const SMALL_SERIES_MAX: u64 = 2000;
-/// The pause of a query that lacks memory while no other large query runs here. The memory is then held by small queries or by
-/// those of another querier, whose end this gate does not see.
+/// It is also large if those series have more points than this together, which take about 70 ms to evaluate.
+const SMALL_POINTS_MAX: u64 = 2_000_000;
+/// A range counts as one point for each such interval, the usual time between two scrapes.
+const POINT_INTERVAL_MS: u64 = 15_000;
+/// The pause of a query that lacks memory while no other runs in its lane. The memory is then held by queries of other lanes or
+/// of another querier, whose end frees no permit here.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(1);
-/// How long such a query keeps trying. To an ingester or gateway, the query's own further requests look like other queries.
+/// How long such a query keeps trying while no large query runs here. To an ingester or gateway, the query's own further requests look like other queries.
 const LONE_SHORTAGE_MAX: Duration = Duration::from_secs(15);
 
 /// The caller, deadline and admission of one query.
@@ -43,8 +49,10 @@ pub struct QueryContext {
     outdated_views: usize,
     /// How many attempts were discarded for lack of memory.
     pub(super) shortages: u64,
-    /// When the query first and last lacked memory, if no other large query has run at those times.
-    lone_shortages: Option<(Instant, Instant)>,
+    /// The end of the pause after the last such attempt, if there is one.
+    paused_until: Option<Instant>,
+    /// Since when the query has lacked memory although no other large query ran.
+    alone_since: Option<Instant>,
 }
 
 /// What a view knows of its query's permit. Cheap to clone.
@@ -67,6 +75,8 @@ struct QueryPermit {
     /// `None` for a read that is no PromQL query.
     query: Option<AskedQuery>,
     state: Mutex<PermitState>,
+    /// The most points of one series in any read so far.
+    points: AtomicU64,
     /// Set once it is known that the result cache will not keep the query's result.
     uncached: SetOnce<()>,
     /// Set if the query is a part of another cluster's query.
@@ -79,6 +89,8 @@ struct PermitState {
     lane: GateLane,
     /// `None` before the query is admitted, and once an attempt has found its next lane full.
     held: Option<LanePermit>,
+    /// Set if the query has lacked memory in this lane.
+    shortage: Option<Shortage>,
 }
 
 impl QueryContext {
@@ -97,10 +109,19 @@ impl QueryContext {
             deadline: began + timeout,
             query,
             state: Mutex::default(),
+            points: AtomicU64::new(1),
             uncached: SetOnce::new(),
             class: OnceLock::new(),
         });
-        Self { scope, timeout, permit, outdated_views: 0, shortages: 0, lone_shortages: None }
+        Self {
+            scope,
+            timeout,
+            permit,
+            outdated_views: 0,
+            shortages: 0,
+            paused_until: None,
+            alone_since: None,
+        }
     }
 
     /// Sends the query's class whenever that changes.
@@ -142,13 +163,15 @@ impl QueryContext {
     /// Waits for a permit until the deadline, unless the query holds one. Cancel-safe.
     pub(super) async fn admit(&self) -> Result<(), ApiError> {
         if !self.is_admitted() {
-            if let Some((_, last)) = self.lone_shortages {
-                tokio::time::sleep_until(last + SHORTAGE_PAUSE).await;
+            if let Some(until) = self.paused_until {
+                tokio::time::sleep_until(until).await;
             }
             let QueryPermit { gate, options, deadline, state, .. } = &*self.permit;
             let lane = state.lock().lane.clone();
-            let held = Some(gate.enter(&lane, options, *deadline, self.timeout).await?);
-            *state.lock() = PermitState { lane, held };
+            let held = gate.enter(&lane, options, *deadline, self.timeout).await?;
+            let mut state = state.lock();
+            state.lane = lane;
+            state.held = Some(held);
         }
         Ok(())
     }
@@ -174,30 +197,23 @@ impl QueryContext {
     /// Gives up the permit of a query that lacks memory because of others, so that it queues as a large one. Returns `false` if it
     /// is refused instead.
     fn queue_for_memory(&mut self) -> bool {
-        let QueryPermit { gate, query, state, .. } = &*self.permit;
-        // Rules and alerts have memory of their own, and must not wait for people.
-        if !query.as_ref().is_some_and(|query| query.may_queue) {
-            return false;
-        }
-        if self.shortages == 0 {
-            gate.shortage.begin_short_query();
-        }
+        let QueryPermit { gate, state, .. } = &*self.permit;
         self.shortages += 1;
         self.outdated_views = 0;
-        let held = {
+        let others = {
             let mut state = state.lock();
             state.lane.is_large = true;
-            state.held.take()
+            let held = state.held.take();
+            let (shortage, others) = gate.lower_limit(&state.lane, held);
+            state.shortage = Some(shortage);
+            others
         };
         self.permit.announce_large();
-        if gate.shortage.lower(held.and_then(|held| held.large)) > 0 {
-            self.lone_shortages = None;
-            return true;
-        }
         let now = Instant::now();
-        let first = self.lone_shortages.map_or(now, |(first, _)| first);
-        self.lone_shortages = Some((first, now));
-        now - first < LONE_SHORTAGE_MAX && self.time_left() > SHORTAGE_PAUSE
+        self.paused_until = (others == 0).then_some(now + SHORTAGE_PAUSE);
+        self.alone_since = (!gate.runs_large_query()).then_some(self.alone_since.unwrap_or(now));
+        let has_given_up = self.alone_since.is_some_and(|since| now - since >= LONE_SHORTAGE_MAX);
+        others > 0 || !has_given_up && self.time_left() > SHORTAGE_PAUSE
     }
 }
 
@@ -217,18 +233,9 @@ impl QueryPermit {
 
 impl Drop for QueryContext {
     fn drop(&mut self) {
-        let is_large = {
-            let mut state = self.permit.state.lock();
-            state.held = None;
-            state.lane.is_large
-        };
-        let shortage = &self.permit.gate.shortage;
-        if self.shortages > 0 {
-            shortage.end_short_query();
-        }
-        if is_large {
-            shortage.raise();
-        }
+        let mut state = self.permit.state.lock();
+        state.held = None;
+        state.shortage = None;
     }
 }
 
@@ -258,14 +265,30 @@ impl QueryAdmission {
         }
     }
 
-    /// Returns how many series a request to a leader may match; `None` if the query may be large.
-    pub fn small_series_max(&self) -> Option<u64> {
-        let state = self.0.as_ref()?.state.lock();
-        let is_admitted_as_large = state.lane.is_large && state.held.is_some();
-        (self.query()?.may_queue && !is_admitted_as_large).then_some(SMALL_SERIES_MAX)
+    /// Notes that the query evaluates series at this many steps. Call it before they are requested.
+    pub fn note_steps(&self, steps: usize) {
+        if let Some(permit) = &self.0 {
+            permit.points.fetch_max(steps as u64, Ordering::Relaxed);
+        }
     }
 
-    /// Moves the query to the lane of large ones. Call it when a leader has found a request large.
+    /// Notes that the query reads the samples of a range. Call it before they are requested.
+    pub fn note_range(&self, range: TimeRange) {
+        let span_ms = range.end.0.saturating_sub(range.start.0).max(0) as u64;
+        self.note_steps((span_ms / POINT_INTERVAL_MS) as usize);
+    }
+
+    /// Returns how many series a request to a leader or a gateway may match; `None` if the query may be large.
+    pub fn small_series_max(&self) -> Option<u64> {
+        let permit = self.0.as_ref()?;
+        let state = permit.state.lock();
+        let is_admitted_as_large = state.lane.is_large && state.held.is_some();
+        let series_max =
+            (SMALL_POINTS_MAX / permit.points.load(Ordering::Relaxed)).clamp(1, SMALL_SERIES_MAX);
+        (self.query()?.may_queue && !is_admitted_as_large).then_some(series_max)
+    }
+
+    /// Moves the query to the lane of large ones. Call it when a leader or a gateway has found a request large.
     ///
     /// # Errors
     /// As [`Self::before_remote_read`].
@@ -298,8 +321,10 @@ impl QueryAdmission {
     /// Moves the query if `change` has changed its lane. Returns whether it still has a permit.
     fn try_move(&self, change: impl FnOnce(&mut GateLane) -> bool) -> bool {
         let Some(permit) = &self.0 else { return true };
-        let PermitState { lane, held } = &mut *permit.state.lock();
+        let PermitState { lane, held, shortage } = &mut *permit.state.lock();
         if change(lane) {
+            // The query no longer competes for memory in the lane that it leaves.
+            *shortage = None;
             *held = held.take().and_then(|held| permit.gate.try_move(held, lane, &permit.options));
         }
         held.is_some()
@@ -486,12 +511,69 @@ mod tests {
         assert_eq!([0, 1].map(&mut poll), [false, true]);
         drop(waiting);
         drop((oldest, second));
-        assert_eq!(gate.shortage.current(), None);
+        let crowd = [(); 10].map(|()| large_panel(&gate, "shop"));
+        assert!(crowd.iter().all(QueryContext::is_admitted), "the limit is lifted");
     }
 
     #[tokio::test]
-    async fn a_rule_does_not_wait_for_memory() {
-        let gate = QueryGate::new(&QueryLimits::default(), ReaderClass::Rule);
-        assert!(!lack_memory(&mut admitted(&gate), true));
+    async fn a_rule_or_a_remote_read_that_lacks_memory_waits_for_another() {
+        for reader in [ReaderClass::Rule, ReaderClass::GrafanaRule, ReaderClass::Dashboard] {
+            let gate = QueryGate::new(&QueryLimits::default(), reader);
+            let [mut first, mut second] = [(); 2].map(|()| large(&gate));
+            assert!(!lack_memory(&mut first, false), "it would not fit alone either");
+            assert!(lack_memory(&mut second, true));
+            assert!(second.admit().now_or_never().is_none());
+            drop(first);
+            second.admit().now_or_never().expect("the first has ended").expect("it is admitted");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_shortage_among_queries_of_blocks_holds_up_no_query_of_recent_samples() {
+        let gate = QueryGate::new(&QueryLimits::default(), ReaderClass::Dashboard);
+        let past = || {
+            let context = large_panel(&gate, "shop");
+            drop(context.admission().before_remote_read(RemoteSource::Gateways));
+            context
+        };
+        let [_waiting_for_the_bucket, mut short] = [(); 2].map(|()| past());
+        assert!(lack_memory(&mut short, true));
+        assert!(!past().is_admitted());
+        assert!([(); 5].map(|()| large_panel(&gate, "shop")).iter().all(QueryContext::is_admitted));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_query_that_lacks_memory_gives_up_only_while_no_large_query_runs() {
+        let gate = QueryGate::new(&QueryLimits::default(), ReaderClass::Dashboard);
+        let past = large(&gate);
+        past.admission().before_remote_read(RemoteSource::Gateways).expect("the lane is free");
+        let mut recent = large(&gate);
+        for _ in 0..20 {
+            assert!(lack_memory(&mut recent, true));
+            recent.admit().await.expect("its lane is free");
+        }
+        drop(past);
+        let began = Instant::now();
+        while lack_memory(&mut recent, true) {
+            recent.admit().await.expect("its lane is free");
+        }
+        assert_eq!(began.elapsed(), LONE_SHORTAGE_MAX);
+    }
+
+    #[tokio::test]
+    async fn a_query_of_many_steps_or_a_long_range_is_small_for_fewer_series() {
+        let gate = QueryGate::new(&QueryLimits::default(), ReaderClass::Dashboard);
+        let day = TimeRange::from_ms(0, 86_400_000);
+        for (steps, range, expected) in [
+            (240, TimeRange::from_ms(0, 3_600_000), 2000),
+            (12_000, TimeRange::from_ms(0, 1_200_000), 166),
+            (1, day, 347),
+            (1, TimeRange::ALL, 1),
+        ] {
+            let context = through_hub(&gate, "shop", None);
+            context.admission().note_steps(steps);
+            context.admission().note_range(range);
+            assert_eq!(context.admission().small_series_max(), Some(expected));
+        }
     }
 }

@@ -22,13 +22,6 @@ pub(super) struct QueueOptions {
     pub(super) arrival: u64,
 }
 
-impl QueueOptions {
-    /// Returns the same queue without the tenant's limits.
-    pub(super) fn without_limits(&self) -> Self {
-        Self { running_max: usize::MAX, waiting_max: usize::MAX, ..self.clone() }
-    }
-}
-
 /// Why a query gets no permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NoPermit {

@@ -4,8 +4,8 @@
 //! the queries that need exactly the same sources. If that lane is full, the attempt is discarded and the query queues there. So a
 //! source that hangs fills only lanes of queries that need it. The sources of a query only grow, so it cannot be moved for ever.
 //!
-//! A query that a leader or another cluster finds large moves in the same way, to the lane of large queries with its sources. So
-//! large queries never hold the permits of small ones. While memory is short, fewer of them run (`shortage`).
+//! A query that a leader, a gateway or another cluster finds large moves in the same way, to the lane of large queries with its
+//! sources. So large queries never hold the permits of small ones. While a lane's queries lack memory, fewer of them run (`shortage`).
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -20,7 +20,7 @@ use storage::ReaderClass;
 use tokio::time::Instant;
 
 use super::fair_semaphore::{FairSemaphore, NoPermit, Permit, QueueOptions};
-use super::shortage::ShortageLimit;
+use super::shortage::{LaneLimit, Shortage};
 use crate::sources::QueryLimits;
 use crate::{ApiError, AskedQuery};
 
@@ -62,24 +62,31 @@ impl GateLane {
 
 /// The right to run in a lane; free again when dropped.
 pub(super) struct LanePermit {
-    /// Keeps the lane alive.
-    _lane: Arc<FairSemaphore>,
     _running: Permit,
     /// The share of the limit of all remote lanes; `None` in a local lane.
     remote: Option<Permit>,
-    /// The share of the [`ShortageLimit`]; `None` for a small query.
-    pub(super) large: Option<Permit>,
+    is_large: bool,
+    /// Dropped last, so that it sees the lane without this query.
+    _lane: RaiseOnDrop,
+}
+
+/// Keeps a lane alive, and tells it when the query has left.
+struct RaiseOnDrop(Arc<LaneLimit>);
+
+impl Drop for RaiseOnDrop {
+    fn drop(&mut self) {
+        self.0.raise();
+    }
 }
 
 /// The permits for one kind of queries.
 pub(super) struct QueryGate {
     /// A lane exists while a query runs or waits in it.
-    lanes: Mutex<HashMap<GateLane, Weak<FairSemaphore>>>,
+    lanes: Mutex<HashMap<GateLane, Weak<LaneLimit>>>,
     /// Limits the remote lanes of small queries together, and each tenant over all of them.
     small_remote: Arc<FairSemaphore>,
     /// The same for large queries.
     large_remote: Arc<FairSemaphore>,
-    pub(super) shortage: ShortageLimit,
     /// How many queries have arrived.
     arrivals: AtomicU64,
     limits: QueryLimits,
@@ -93,7 +100,6 @@ impl QueryGate {
             lanes: Mutex::default(),
             small_remote: FairSemaphore::new(remote_max, limits.queued_max),
             large_remote: FairSemaphore::new(remote_max, limits.queued_max),
-            shortage: ShortageLimit::new(),
             arrivals: AtomicU64::new(0),
             limits: limits.clone(),
             reader,
@@ -122,15 +128,28 @@ impl QueryGate {
         format!("{flag}={size}")
     }
 
-    fn semaphore(&self, lane: &GateLane) -> Arc<FairSemaphore> {
+    fn limit_of(&self, lane: &GateLane) -> Arc<LaneLimit> {
         let mut lanes = self.lanes.lock();
-        if let Some(semaphore) = lanes.get(lane).and_then(Weak::upgrade) {
-            return semaphore;
+        if let Some(limit) = lanes.get(lane).and_then(Weak::upgrade) {
+            return limit;
         }
-        lanes.retain(|_, semaphore| semaphore.strong_count() > 0);
-        let semaphore = FairSemaphore::new(self.lane_size(lane).1, self.limits.queued_max);
-        lanes.insert(lane.clone(), Arc::downgrade(&semaphore));
-        semaphore
+        lanes.retain(|_, limit| limit.strong_count() > 0);
+        let limit = LaneLimit::new(self.lane_size(lane).1, self.limits.queued_max);
+        lanes.insert(lane.clone(), Arc::downgrade(&limit));
+        limit
+    }
+
+    /// Lets fewer queries run in the lane of one that lacks memory, and frees its permit. Returns how many others run there.
+    pub(super) fn lower_limit(&self, lane: &GateLane, held: Option<LanePermit>) -> (Shortage, usize) {
+        self.limit_of(lane).lower(usize::from(held.as_ref().is_some_and(|held| held.is_large)))
+    }
+
+    /// Returns whether a large query runs in any lane.
+    pub(super) fn runs_large_query(&self) -> bool {
+        let lanes = self.lanes.lock();
+        let mut large =
+            lanes.iter().filter(|(lane, _)| lane.is_large).filter_map(|(_, limit)| limit.upgrade());
+        large.any(|limit| limit.permits.count_running() > 0)
     }
 
     /// Waits for a permit until the deadline; `timeout` is for the message. Cancel-safe.
@@ -141,16 +160,20 @@ impl QueryGate {
         deadline: Instant,
         timeout: Duration,
     ) -> Result<LanePermit, ApiError> {
+        let limit = self.limit_of(lane);
         let take = async {
             // The lane comes first, so that those who queue for a slow source use nothing of the shared limit.
-            let semaphore = self.semaphore(lane);
-            let running = semaphore.take(options).await?;
+            let running = limit.permits.take(options).await?;
             let remote = match self.remote_limit(lane) {
                 Some(limit) => Some(limit.take(options).await?),
                 None => None,
             };
-            let large = if lane.is_large { Some(self.shortage.take(options).await?) } else { None };
-            Ok(LanePermit { _lane: semaphore, _running: running, remote, large })
+            Ok(LanePermit {
+                _running: running,
+                remote,
+                is_large: lane.is_large,
+                _lane: RaiseOnDrop(Arc::clone(&limit)),
+            })
         };
         match tokio::time::timeout_at(deadline, take).await {
             Ok(taken) => taken.map_err(|cause| self.full(lane, options, cause)),
@@ -161,22 +184,18 @@ impl QueryGate {
     /// Exchanges a permit for one in another lane, if one is free.
     pub(super) fn try_move(
         &self,
-        held: LanePermit,
+        mut held: LanePermit,
         lane: &GateLane,
         options: &QueueOptions,
     ) -> Option<LanePermit> {
-        let semaphore = self.semaphore(lane);
-        let running = semaphore.try_take(options)?;
-        let LanePermit { mut remote, mut large, .. } = held;
-        if lane.is_large && large.is_none() {
-            // That was a share of the small queries' limit.
-            remote = None;
-            large = Some(self.shortage.try_take(options)?);
+        let limit = self.limit_of(lane);
+        let running = limit.permits.try_take(options)?;
+        // Small and large queries have separate limits for their remote lanes.
+        let mut remote = held.remote.take().filter(|_| held.is_large == lane.is_large);
+        if let Some(shared) = self.remote_limit(lane).filter(|_| remote.is_none()) {
+            remote = Some(shared.try_take(options)?);
         }
-        if let Some(limit) = self.remote_limit(lane).filter(|_| remote.is_none()) {
-            remote = Some(limit.try_take(options)?);
-        }
-        Some(LanePermit { _lane: semaphore, _running: running, remote, large })
+        Some(LanePermit { _running: running, remote, is_large: lane.is_large, _lane: RaiseOnDrop(limit) })
     }
 
     /// Returns the queue in which a caller waits. A hub calls for all tenants, and its query says whose it is.
@@ -211,7 +230,7 @@ impl QueryGate {
 
     fn timed_out(&self, lane: &GateLane, options: &QueueOptions, timeout: Duration) -> ApiError {
         let timeout = format_duration_ms(timeout.as_millis() as u64);
-        if let Some(limit) = self.shortage.current().filter(|_| lane.is_large) {
+        if let Some(limit) = self.limit_of(lane).lowered() {
             return ApiError::QueueTimeout {
                 timeout,
                 limit: format!("memory was short and only {limit} large"),

@@ -1,69 +1,64 @@
-//! Lets fewer large queries run while memory is short, in this process or in one that they read.
+//! The permits of one lane, of which there are fewer while its queries are short of memory, in this process or in one that they read.
 //!
-//! There is no limit until a query lacks memory because of others. That query queues again, and the limit falls to the number of
-//! large queries that still run, so it starts when one of them has ended. Each further shortage lowers the limit again, down to one.
-//! Once all those queries have ended, each large query that ends raises the limit by one, and it is lifted when nobody waits.
+//! A query that lacks memory because of others queues again, and its lane's limit falls to the number of queries that still run
+//! there, so it starts when one of them has ended. Each further shortage lowers the limit again, down to one. Once all those queries
+//! have left the lane, each query that ends raises the limit by one, and it is lifted when nobody waits.
+//!
+//! Other lanes keep their limits. Their queries need other sources, and must not wait for one that is slow.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::fair_semaphore::{FairSemaphore, NoPermit, Permit, QueueOptions};
+use super::fair_semaphore::FairSemaphore;
 
-/// The limit that memory sets on the large queries of all lanes.
-pub(super) struct ShortageLimit {
-    permits: Arc<FairSemaphore>,
-    /// How many queries have lacked memory, and not ended yet. Locked while the limit changes.
+/// The permits of one lane.
+pub(super) struct LaneLimit {
+    pub(super) permits: Arc<FairSemaphore>,
+    /// How many queries run at once while memory is ample.
+    size: usize,
+    /// How many [`Shortage`]s exist. Locked while the limit changes.
     short_queries: Mutex<usize>,
 }
 
-impl ShortageLimit {
-    pub(super) fn new() -> Self {
-        // Whoever waits here holds the permit of a lane, so the lanes bound this queue.
-        Self { permits: FairSemaphore::new(usize::MAX, usize::MAX), short_queries: Mutex::new(0) }
+/// Keeps a lane's limit from rising until it is dropped. The query that has lacked memory holds it.
+pub(super) struct Shortage(Arc<LaneLimit>);
+
+impl LaneLimit {
+    pub(super) fn new(size: usize, waiting_max: usize) -> Arc<Self> {
+        Arc::new(Self { permits: FairSemaphore::new(size, waiting_max), size, short_queries: Mutex::new(0) })
     }
 
-    /// Waits for a permit. Cancel-safe.
-    pub(super) async fn take(&self, options: &QueueOptions) -> Result<Permit, NoPermit> {
-        self.permits.take(&options.without_limits()).await
+    /// Returns the limit if a shortage has lowered it.
+    pub(super) fn lowered(&self) -> Option<usize> {
+        Some(self.permits.running_max()).filter(|limit| *limit < self.size)
     }
 
-    pub(super) fn try_take(&self, options: &QueueOptions) -> Option<Permit> {
-        self.permits.try_take(&options.without_limits())
-    }
-
-    /// Returns the limit, if there is one.
-    pub(super) fn current(&self) -> Option<usize> {
-        Some(self.permits.running_max()).filter(|limit| *limit < usize::MAX)
-    }
-
-    /// Keeps the limit from rising until the query that has lacked memory calls [`Self::end_short_query`].
-    pub(super) fn begin_short_query(&self) {
-        *self.short_queries.lock() += 1;
-    }
-
-    pub(super) fn end_short_query(&self) {
-        *self.short_queries.lock() -= 1;
-    }
-
-    /// Lowers the limit to the number of other large queries that run, and returns that number. `own` is the permit of the query
-    /// that lacks memory, if it was large. It is freed only now, or a waiting query would start in its place.
-    pub(super) fn lower(&self, own: Option<Permit>) -> usize {
-        let _changing = self.short_queries.lock();
-        let others = self.permits.count_running() - usize::from(own.is_some());
-        if self.current().is_none() {
+    /// Lowers the limit to the number of other queries that run here, and returns that number. `own_permits` is 1 if the query that
+    /// lacks memory runs here. It must free that permit only afterwards, or a waiting query would start in its place.
+    pub(super) fn lower(self: &Arc<Self>, own_permits: usize) -> (Shortage, usize) {
+        let mut short_queries = self.short_queries.lock();
+        let others = self.permits.count_running() - own_permits;
+        if *short_queries == 0 && self.lowered().is_none() {
             tracing::info!(running = others, "queries are short of memory; large ones wait for each other");
         }
+        *short_queries += 1;
         self.permits.set_running_max(self.permits.running_max().min(others.max(1)));
-        drop(own);
-        others
+        (Shortage(Arc::clone(self)), others)
     }
 
-    /// Raises the limit after a large query has ended.
+    /// Raises the limit after a query has left the lane.
     pub(super) fn raise(&self) {
         let short_queries = self.short_queries.lock();
-        if let Some(limit) = self.current().filter(|_| *short_queries == 0) {
-            self.permits.set_running_max(if self.permits.has_waiters() { limit + 1 } else { usize::MAX });
+        if let Some(limit) = self.lowered().filter(|_| *short_queries == 0) {
+            self.permits.set_running_max(if self.permits.has_waiters() { limit + 1 } else { self.size });
         }
+    }
+}
+
+impl Drop for Shortage {
+    fn drop(&mut self) {
+        *self.0.short_queries.lock() -= 1;
+        self.0.raise();
     }
 }

@@ -22,7 +22,9 @@ use http::{HeaderValue, StatusCode, header};
 use model::{IntervalAggregate, Matcher, SampleValue, Samples, TimeRange};
 use response_body::{PartSender, ResponseBody, compress_parts, stream_parts};
 use route_table::{Handlers, get};
-use storage::{Queryable, ResolutionRange, SelectRequest, SeriesSet, WantedSamples, WorkPool};
+use storage::{
+    MemoryReservation, Queryable, ResolutionRange, SelectRequest, SeriesSet, WantedSamples, WorkPool,
+};
 
 use crate::ApiError;
 use crate::query_api::QueryApi;
@@ -80,15 +82,24 @@ async fn respond(
         for matchers in requests {
             sets.push(data.select(&select_request(matchers, range), held).await?);
         }
-        Ok::<_, ApiError>(sets)
+        // Within the attempt, so that it waits for the memory of its answer too.
+        begin_body(sets, range, format, takes_gzip, held.empty()).await
     };
     // The response has no place for a warning, so `--query.partial-response` does not apply: only the caller may ask for that.
     let mut scope = read_scope(&params);
     if scope.completeness != crate::Completeness::Partial {
         scope.completeness = crate::Completeness::Exact;
     }
-    let sets = api.queries.read(scope, run).await?;
-    let mut reserved = memory.empty();
+    api.queries.read(scope, run).await
+}
+
+async fn begin_body(
+    sets: Vec<SeriesSet>,
+    range: TimeRange,
+    format: FederateFormat,
+    takes_gzip: bool,
+    mut reserved: MemoryReservation,
+) -> Result<Body, ApiError> {
     let written = WorkPool::People.run(move || {
         let newest = newest(&sets, range)?;
         reserved.grow(estimate_bytes(&newest, format.wire) as u64).map_err(storage::StorageError::from)?;
@@ -111,6 +122,7 @@ pub(crate) fn select_request(matchers: &[Matcher], range: TimeRange) -> SelectRe
         matchers: matchers.to_vec(),
         range,
         wanted: WantedSamples::Newest,
+        steps: 1,
         aggregate: IntervalAggregate::Last,
         resolution: ResolutionRange::default(),
         series_limit: None,

@@ -24,7 +24,8 @@ use proto::prometheus::{
 use request_body::{read_body, request_memory};
 use route_table::{Handlers, post};
 use storage::{
-    MemoryReservation, QuerySeries, Queryable, ResolutionRange, SelectRequest, WantedSamples, WorkPool,
+    MemoryReservation, QuerySeries, Queryable, ResolutionRange, SelectRequest, SeriesSet, WantedSamples,
+    WorkPool,
 };
 
 use crate::ApiError;
@@ -101,13 +102,19 @@ async fn respond(api: &Arc<QueryApi>, request: Request) -> Result<Response, ApiE
             }
             responses.push((request.range, selected));
         }
-        Ok(responses)
+        if form == ResponseType::StreamedXorChunks {
+            return Ok(chunked::respond(responses));
+        }
+        // Within the attempt, so that it waits for the memory of its answer too.
+        respond_with_samples(responses, held.empty()).await
     };
-    let selected = api.queries.read_own(&caller, Completeness::Exact, run).await?;
-    if form == ResponseType::StreamedXorChunks {
-        return Ok(chunked::respond(selected));
-    }
-    let mut reserved = memory.empty();
+    api.queries.read_own(&caller, Completeness::Exact, run).await
+}
+
+async fn respond_with_samples(
+    selected: Vec<(TimeRange, SeriesSet)>,
+    mut reserved: MemoryReservation,
+) -> Result<Response, ApiError> {
     let encoded = WorkPool::People.run(move || {
         let mut results = Vec::with_capacity(selected.len());
         for (range, set) in &selected {
@@ -169,6 +176,7 @@ fn select_request(query: &ReadQuery) -> Result<SelectRequest, ReadRequestError> 
         matchers: Matcher::selector(parts)?,
         range: TimeRange::from_ms(query.start_timestamp_ms, query.end_timestamp_ms),
         wanted: WantedSamples::All,
+        steps: 1,
         // Samples as they are; where only intervals are left, the last one of each.
         aggregate: IntervalAggregate::Last,
         resolution: ResolutionRange::default(),

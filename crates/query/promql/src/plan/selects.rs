@@ -40,7 +40,8 @@ impl DistinctSelects {
                 self.indexes.insert(key_of(first), 0);
             }
             let index = *self.indexes.entry(key_of(&request)).or_insert(next);
-            if index < next {
+            if let Some(equal) = self.requests.get_mut(index) {
+                equal.steps = equal.steps.max(request.steps);
                 return index;
             }
         }
@@ -73,6 +74,13 @@ impl QueryPlan {
         self.selects = selects.requests;
     }
 
+    /// Returns for each select how many nodes read it.
+    pub(crate) fn count_users_of_selects(&self) -> Vec<usize> {
+        let mut users = vec![0; self.selects.len()];
+        self.nodes.iter().filter_map(|node| node.select).for_each(|select| users[select] += 1);
+        users
+    }
+
     /// Gives a selector a select of its own after all others, whose series hold the results of its function.
     pub(crate) fn select_results(&mut self, selector: NodeId) {
         let select = self[selector].select.expect("only what is selected has results");
@@ -95,6 +103,7 @@ impl QueryPlan {
             matchers,
             range: reference.covered(grid),
             wanted,
+            steps: grid.steps,
             aggregate: intervals.aggregate,
             resolution: self.resolution_of(expr, id),
             series_limit: None,
