@@ -63,8 +63,10 @@ def render_metrics(trial: Trial) -> bytes:
     data = make_data(trial, round(time.time() * 1000), "metrics")
     target = data.target(0, job="pods", instance="target")
     target.constant("up")
-    for pod in add_pods(data, trial.choose(50, 10_000), 0):
-        target.part(pod=pod.labels["pod"]).gauge("memory_bytes cache_bytes open_files queue_length", 1e4)
+    # promtool's time grows with the square of a metric's series, so a larger page has more metrics instead.
+    names = " ".join(f"cache{number}_bytes" for number in range(trial.choose(4, 400)))
+    for pod in add_pods(data, 50, 0):
+        target.part(pod=pod.labels["pod"]).gauge(names, 1e4)
     return make_pages(data, TextPage)[0].render(data.end)
 
 

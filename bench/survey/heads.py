@@ -4,15 +4,16 @@ import json
 import time
 
 from harness import client
+from harness.wire import encode_labels, encode_sample
 from workload.kubernetes import PAGE_BYTES
 from workload.load import latest_end
-from workload.samples import HOUR, MINUTE, Data
+from workload.samples import HOUR, MINUTE, Data, requests
 
 from . import exports
 from .answers import Answer
 from .asking import HOUR_SECONDS, Question, draw_namespace, time_question
 from .inputs import add_pods, make_data, write_samples
-from .lineup import Settings, flush_victoria, leave_out, start_lineup
+from .lineup import Settings, flush_victoria, leave_out, start_lineup, write_to_all
 from .trial import Group, Requests, Trial
 
 RATES = "sum by (namespace) (rate(cpu_seconds_total[5m]))"
@@ -83,7 +84,13 @@ def measure(trial: Trial) -> None:
     if any("native" in row for row in trial.rows):
         for pod in add_pods(histograms, trial.choose(50, 5000), end * 1000 - 28 * MINUTE, 15_000):
             pod.native_histogram("latency_seconds", 50)
-    write_samples(stores, make_floats(trial, end * 1000), histograms, end * 1000 - HOUR)
+    floats = make_floats(trial, end * 1000)
+    # Prometheus lists values more slowly if the selected series are its newest, so they get an early first sample.
+    first_sample = encode_sample(floats.end - HOUR, 1)
+    listed = (labels for labels in floats.labels if labels["__name__"] == "pod_status_phase")
+    for request in requests(encode_labels(labels) + first_sample for labels in listed):
+        write_to_all(stores, request)
+    write_samples(stores, floats, histograms, end * 1000 - HOUR)
     flush_victoria(stores)
     trial.settle(timed)
     for row, question in QUESTIONS.items():

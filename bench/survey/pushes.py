@@ -24,8 +24,9 @@ from .trial import TIMEOUT_SECONDS, Group, Trial, note_failure
 # They create the series and open the connections, and are not timed.
 WARM_PUSHES = 2
 SAMPLE_DISTANCE_MS = 1000
-# A native histogram has 24 buckets, so a large push has fewer of them.
-HISTOGRAMS_PER_PUSH_MAX = 500
+LARGE_PUSH_SAMPLES = 5000
+# A native histogram has 24 buckets, and Norn limits the bytes of a batch job's group.
+FEWER_SAMPLES = 500
 REMOTE_WRITE_1 = client.REMOTE_WRITE | {"X-Prometheus-Remote-Write-Version": "0.1.0"}
 REMOTE_WRITE_2 = {
     "Content-Encoding": "snappy",
@@ -124,12 +125,15 @@ class Protocol(NamedTuple):
     victoria_path: str = ""
     has_prometheus: bool = True
     read_back: Callable[[System, str], float] = add_up_samples
+    samples_per_push_max: int = LARGE_PUSH_SAMPLES
 
 
 PROTOCOLS = {
     "pushes/remote-write-1": Protocol(encode_remote_write_1, REMOTE_WRITE_1, victoria_path="/api/v1/write"),
     "pushes/remote-write-2": Protocol(encode_remote_write_2, REMOTE_WRITE_2),
-    "pushes/native-histograms": Protocol(encode_histograms, REMOTE_WRITE_1, read_back=add_up_counts),
+    "pushes/native-histograms": Protocol(
+        encode_histograms, REMOTE_WRITE_1, read_back=add_up_counts, samples_per_push_max=FEWER_SAMPLES
+    ),
     # Debian builds Prometheus without its receiver of OTLP.
     "pushes/otlp": Protocol(
         encode_otlp,
@@ -146,6 +150,7 @@ PROTOCOLS = {
         "/api/v1/import/prometheus/metrics/job/batch-{sender}",
         has_prometheus=False,
         read_back=add_up_groups,
+        samples_per_push_max=FEWER_SAMPLES,
     ),
 }
 
@@ -202,13 +207,13 @@ def measure_protocol(trial: Trial, row: str, everyone: Sequence[System], load: L
 
 def measure(trial: Trial) -> None:
     timed = start_lineup(trial, Settings()).timed
-    load = trial.choose(Load(20, 5, 15, 0.1), Load(4, 5000, 20, 0))
+    load = trial.choose(Load(20, 5, 15, 0.1), Load(4, LARGE_PUSH_SAMPLES, 20, 0))
     # Threads keep their connections, so all rows share them.
     with ThreadPoolExecutor(load.senders) as threads:
         for row in trial.rows:
             protocol = PROTOCOLS[row]
             lacking = ([] if protocol.victoria_path else ["victoria"]) + ([] if protocol.has_prometheus else ["prometheus"])
-            samples = min(load.samples_per_push, HISTOGRAMS_PER_PUSH_MAX) if "native" in row else load.samples_per_push
+            samples = min(load.samples_per_push, protocol.samples_per_push_max)
             measure_protocol(trial, row, leave_out(timed, *lacking), load._replace(samples_per_push=samples), threads)
 
 

@@ -5,7 +5,7 @@ The systems keep one configuration, which accepts all formats. The targets chang
 
 import json
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from harness import client
@@ -34,6 +34,8 @@ MEASURED_SECONDS = 2 * INTERVAL_SECONDS
 # In so short a period, jitter moves a noticeable share of the scrapes across its ends.
 SCRAPES_PERCENT_MIN = 80
 HISTOGRAMS_PER_POD = 5
+# Scrapes go on during the requests, and longer turns even them out.
+TURN_SECONDS = 0.2
 
 
 def make_format_pages(trial: Trial, page_type: type[Page]) -> list[Page]:
@@ -82,13 +84,13 @@ def count_federated_series(body: bytes) -> Answer:
 
 
 def measure_requests(trial: Trial, everyone: Sequence[System]) -> None:
+    def time_path(row: str, path: str, read_answer: Callable[[bytes], Answer]) -> None:
+        requests = Requests(lambda system, _: client.get(system.url + path), read_answer, turn_seconds=TURN_SECONDS)
+        trial.time_requests(row, everyone, requests)
+
     flush_victoria(everyone)
-    metadata = Requests(lambda system, _: client.get(f"{system.url}/api/v1/metadata"), read_metadata)
-    trial.time_requests(METADATA_ROW, everyone, metadata)
-    federation = Requests(
-        lambda system, _: client.get(f"{system.url}/federate?match[]=http_requests_total"), count_federated_series
-    )
-    trial.time_requests(FEDERATION_ROW, everyone, federation)
+    time_path(METADATA_ROW, "/api/v1/metadata", read_metadata)
+    time_path(FEDERATION_ROW, "/federate?match[]=http_requests_total", count_federated_series)
 
 
 def measure(trial: Trial) -> None:
@@ -104,6 +106,9 @@ def measure(trial: Trial) -> None:
     timed = start_lineup(trial, Settings(config=config, norn_config=norn_config, victoria_config=plain)).timed
     for system in leave_out(timed, "victoria"):
         wait_for_number(system, "sum(up)", len(targets.pages))
+    # Indexing the new series must not count as scraping.
+    flush_victoria(timed)
+    time.sleep(INTERVAL_SECONDS)
     periods = []
     for row in rows:
         targets.pages = pages[row]

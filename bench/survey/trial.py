@@ -37,8 +37,6 @@ IDLE_LOOK_SECONDS = 0.5
 IDLE_CORES_PER_PROCESS = 0.015
 SETTLE_SECONDS_MAX = 90
 TIMEOUT_SECONDS = 90
-# Subtracting idle time must not leave nothing to divide by.
-COST_MS_MIN = 0.001
 REASON_LENGTH_MAX = 400
 
 
@@ -57,6 +55,7 @@ class Requests(NamedTuple):
     approximate: Collection[str] = ()
     # For requests that leave something behind, so that all systems get equally many.
     count_per_turn: int | None = None
+    turn_seconds: float = TURN_SECONDS
 
 
 def is_selected(row: str, patterns: Sequence[str]) -> bool:
@@ -192,15 +191,16 @@ class Trial:
         """Compares all answers with the first peer's, or without a peer with the last release's."""
         if row not in self.rows:
             return
-        costs_ms = {name: max(1000 * cost, COST_MS_MIN) for name, cost in seconds.items() if name not in failures}
-        measurement = Measurement(row, self.size, costs_ms, dict(failures))
+        costs_ms = {name: 1000 * cost for name, cost in seconds.items() if name not in failures and cost > 0}
+        too_noisy = {name: "its cost is lost in the variation of its idle time" for name, cost in seconds.items() if cost <= 0}
+        measurement = Measurement(row, self.size, costs_ms, too_noisy | dict(failures))
         names = sorted(answers, key=lambda name: (not is_peer(name), not name.endswith(BEFORE)))
         for name in names:
             compare = find_rough_difference if name in approximate else find_difference
             if not answers[name]:
-                measurement.failures[name] = "the answer is empty"
+                measurement.failures.setdefault(name, "the answer is empty")
             elif difference := compare(answers[names[0]], answers[name]):
-                measurement.failures[name] = f"differs from {names[0]}: {difference}"
+                measurement.failures.setdefault(name, f"differs from {names[0]}: {difference}")
         self.measurements.append(measurement)
         figures = [f"{name} {ms:.2f}" for name, ms in costs_ms.items()]
         problems = [f"FAILED {name}: {reason}" for name, reason in measurement.failures.items()]
@@ -209,7 +209,7 @@ class Trial:
 
 def take_turn(system: System, requests: Requests, sent: int) -> int:
     """Returns the number of all requests that the system has then had."""
-    end = time.monotonic() + TURN_SECONDS
+    end = time.monotonic() + requests.turn_seconds
     while True:
         sent += 1
         requests.send(system, sent)
