@@ -1,10 +1,12 @@
 //! One request for a list to one peer: reads its response within the query's memory limit and the silence timeout.
 
 use model::LabelSet;
+use model::labels::METRIC_NAME;
 use proto::connect::Channel;
 use proto::lists::{JoinedList, ListError};
-use proto::store::LabelsRequest;
+use proto::store::scope::Of;
 use proto::store::store_client::StoreClient;
+use proto::store::{LabelsRequest, Scope};
 use storage::{MemoryReservation, QueryMemory, StorageError};
 
 use super::select::in_time;
@@ -21,6 +23,8 @@ pub(crate) enum ListCall<'a> {
     Names,
     Values(&'a str),
     Series,
+    /// A list that is empty only if no series with a name matches. Its entries mean nothing.
+    AnySeries,
 }
 
 /// One peer's list, not yet read, and the memory for reading it.
@@ -82,13 +86,20 @@ pub(crate) async fn list(
     request: LabelsRequest,
     memory: QueryMemory,
 ) -> Result<ServedResponse<PeerList>, CallError> {
+    let reads_blocks = matches!(request.scope, Some(Scope { of: Some(Of::Blocks(_)), .. }));
     let (list, served) = match call {
         ListCall::Names => in_time(client.label_names(request)).await?.into_inner().into_parts(),
         ListCall::Values(name) => {
             let request = LabelsRequest { name: name.to_owned(), ..request };
             in_time(client.label_values(request)).await?.into_inner().into_parts()
         }
-        ListCall::Series => return receive_frames(client, request, memory).await,
+        // A head stops at the first series of each name, but would compare all series to list the first of them.
+        ListCall::AnySeries if !reads_blocks => {
+            let request = LabelsRequest { name: METRIC_NAME.to_owned(), ..request };
+            in_time(client.label_values(request)).await?.into_inner().into_parts()
+        }
+        // The label values of a block include those of deleted series.
+        ListCall::Series | ListCall::AnySeries => return receive_frames(client, request, memory).await,
     };
     let mut memory = memory.empty();
     reserve_frame(&list, &mut memory)?;

@@ -212,9 +212,7 @@ impl ClusterView {
         for selector in &mut wire_request.selectors {
             selector.matchers.push(absent.clone());
         }
-        // One series is enough for each name, while a list of series would have to sort all of them.
-        let PartResponses { parts, warnings } =
-            self.list(ListCall::Values(METRIC_NAME), wire_request).await?;
+        let PartResponses { parts, warnings } = self.list(ListCall::AnySeries, wire_request).await?;
         Ok(PartResponses { parts: parts.iter().map(|list| !list.is_empty()).collect(), warnings })
     }
 

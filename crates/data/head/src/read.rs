@@ -240,6 +240,8 @@ impl FirstValues {
 enum MatchedSeries {
     /// All series, whatever their times.
     All,
+    /// These series, whatever their times: all but the deleted ones.
+    Undeleted(RoaringBitmap),
     /// Those of these series that [`is_listed`]. A wide selector has many series for each value, and one of them is enough, so their
     /// times are tested only as far as needed.
     Some(RoaringBitmap),
@@ -253,9 +255,15 @@ impl MatchedSeries {
         pair: u32,
         range: TimeRange,
     ) -> Result<bool, ViewInvalidated> {
-        let Self::Some(found) = self else { return Ok(true) };
-        let shared = view.state().index.postings(pair).shared_with(found);
-        any_listed(view, &shared, range)
+        let postings = view.state().index.postings(pair);
+        match self {
+            Self::All => Ok(true),
+            Self::Undeleted(found) => Ok(!postings.shared_with(found).is_empty()),
+            Self::Some(found) => {
+                let shared = postings.shared_with(found);
+                any_listed(view, &shared, range)
+            }
+        }
     }
 }
 
@@ -331,7 +339,7 @@ pub(crate) fn find_listed(
     range: TimeRange,
 ) -> Result<RoaringBitmap, ViewInvalidated> {
     let found = match find(view, selectors, range)? {
-        MatchedSeries::Some(found) => found,
+        MatchedSeries::Some(found) | MatchedSeries::Undeleted(found) => found,
         MatchedSeries::All => view.state().index.all().clone(),
     };
     keep_in_range(view, found, range)
@@ -357,7 +365,7 @@ fn find_labelled(
             view.pause()?;
         }
     }
-    Ok(MatchedSeries::Some(listed))
+    Ok(MatchedSeries::Undeleted(listed))
 }
 
 /// Returns whether the head may have a sample in a range.

@@ -155,7 +155,11 @@ fn deleted_series_leave_the_lists_until_they_are_written_again() {
     apply(&head, "gone", None, 40, 1.0);
     apply(&head, "late", None, 40, 1.0);
     assert_eq!(lists().0, "gone late part");
-    assert_eq!(head.select(&[], TimeRange::ALL, TimestampMs::MIN, 10).expect("few series").len(), 3);
+    // Without selectors, a delete does not make the times of other series count.
+    apply(&head, "new", None, 50, 1.0);
+    let early = head.label_values("__name__", &[], TimeRange::from_ms(0, 45), None).expect("few values");
+    assert_eq!(early, ["gone", "late", "new", "part"]);
+    assert_eq!(head.select(&[], TimeRange::ALL, TimestampMs::MIN, 10).expect("few series").len(), 4);
 }
 
 #[test]
