@@ -58,6 +58,8 @@ impl KeyPath {
 pub struct ConfigErrors {
     /// Whether unknown keys are ignored.
     ignores_unknown_keys: bool,
+    /// How many lines of the file precede the document that is checked.
+    lines_before: u64,
     errors: Vec<KeyError>,
     warnings: Vec<String>,
 }
@@ -66,6 +68,11 @@ impl ConfigErrors {
     /// Creates a collector that ignores unknown keys, for a file that may have keys for other programs.
     pub(crate) fn ignoring_unknown_keys() -> Self {
         Self { ignores_unknown_keys: true, ..Self::default() }
+    }
+
+    /// Creates a collector for a document that begins after some lines of its file.
+    pub(crate) fn below(lines_before: u64) -> Self {
+        Self { lines_before, ..Self::default() }
     }
 
     /// Notes an error without a position in the file.
@@ -81,7 +88,7 @@ impl ConfigErrors {
     }
 
     fn add_reason<T>(&mut self, path: &KeyPath, value: &Spanned<T>, message: ErrorReason) {
-        let position = Some(TextPosition::from(value.referenced));
+        let position = Some(TextPosition::from(value.referenced).below(self.lines_before));
         let shown = hide_in_message(&message.to_string());
         let message = if shown == message.to_string() { message } else { shown.into() };
         self.errors.push(KeyError { path: path.0.clone(), position, message });
@@ -135,7 +142,7 @@ impl ConfigErrors {
     /// Notes a key that is accepted without having an effect.
     pub fn ignored(&mut self, path: &KeyPath, key: &str, value: Option<&Spanned<OpaqueValue>>) {
         if let Some(value) = value.filter(|value| !value.value.is_harmless()) {
-            let position = TextPosition::from(value.referenced);
+            let position = TextPosition::from(value.referenced).below(self.lines_before);
             self.warn(format!("{}: has no effect in Norn ({position})", path.key(key).0));
         }
     }

@@ -72,15 +72,10 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    /// Moves all positions as [`TextPosition::below`] does.
+    /// Moves the position of a syntax error as [`TextPosition::below`] does. Other errors get their positions from a collector.
     pub(crate) fn below(mut self, lines: u64) -> Self {
-        match &mut self {
-            Self::Syntax { position, .. } => *position = position.below(lines),
-            Self::Invalid(errors) => {
-                for error in errors {
-                    error.position = error.position.map(|position| position.below(lines));
-                }
-            }
+        if let Self::Syntax { position, .. } = &mut self {
+            *position = position.below(lines);
         }
         self
     }

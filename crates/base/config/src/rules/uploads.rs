@@ -87,7 +87,7 @@ pub fn parse_namespaces(text: &str) -> Result<Vec<NamespaceDocument>, ConfigErro
     let mut namespaces = Vec::new();
     for document in yaml::split_documents(text) {
         let lines = document.lines_before;
-        let mut namespace = parse_namespace(document.text).map_err(|error| error.below(lines))?;
+        let mut namespace = parse_namespace(document.text, lines).map_err(|error| error.below(lines))?;
         let groups = namespace.file.iter_mut().flat_map(|file| &mut file.groups);
         for rule in groups.flat_map(|group| &mut group.rules) {
             let position = match rule {
@@ -101,10 +101,10 @@ pub fn parse_namespaces(text: &str) -> Result<Vec<NamespaceDocument>, ConfigErro
     Ok(namespaces)
 }
 
-fn parse_namespace(text: &str) -> Result<NamespaceDocument, ConfigError> {
+fn parse_namespace(text: &str, lines_before: u64) -> Result<NamespaceDocument, ConfigError> {
     yaml::misplaced(text, FileKind::Rules).map_or(Ok(()), Err)?;
     let raw: raw::NamespaceFile = yaml::read(text)?;
-    let mut errors = ConfigErrors::default();
+    let mut errors = ConfigErrors::below(lines_before);
     raw.report(&KeyPath::root(), &mut errors);
     let has_groups = raw.groups.is_some();
     let groups = read_groups(raw.groups, &KeyPath::root().key("groups"), &mut errors);

@@ -125,5 +125,8 @@ mod tests {
         assert_eq!(read.iter().map(line).collect::<Vec<_>>(), [Some(6), Some(12), Some(18)]);
         let error = parse(&(document("expr") + &document("exp"))).expect_err("an unknown key");
         assert!(error.to_string().contains("line 12,"), "{error}");
+        let read = parse(&(document("expr").repeat(2) + "    debug: true\n")).expect("valid");
+        let warnings = &read[1].file.as_ref().expect("it has groups").warnings;
+        assert!(warnings[0].contains("line 13,"), "{warnings:?}");
     }
 }
