@@ -27,12 +27,7 @@ pub(super) async fn build(builder: &RoleBuilder<'_>) -> Result<BuiltRole, FatalE
     let config = GatewayConfig {
         cache_dir: (!is_second_copy).then(|| cache_dir.to_owned()),
         cache_size_bytes: given.cache_size_bytes.unwrap_or(default.cache_size_bytes),
-        // The operating system's page cache already holds what is read from local files.
-        cache_memory_bytes: given.cache_memory_bytes.unwrap_or(if is_second_copy {
-            0
-        } else {
-            caches_bytes / 4
-        }),
+        cache_memory_bytes: given.cache_memory_bytes.unwrap_or(caches_bytes / 4),
         open_blocks_bytes_max: given.index_memory_bytes.unwrap_or(caches_bytes / 4 * 3),
         norn: Arc::new(settings.config.norn.clone()),
         ..default
