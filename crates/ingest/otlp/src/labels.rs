@@ -6,7 +6,6 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 
 use config::OtlpConfig;
 use model::LabelSet;
@@ -27,6 +26,9 @@ const LABEL_OVERHEAD_BYTES: usize = 16;
 /// Labels that are being built.
 type LabelPairs = BTreeMap<String, String>;
 
+/// The labels of attributes, each name once. Most borrow both texts from the request.
+type OwnLabels<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
+
 /// Labels that all points of a scope share.
 #[derive(Default)]
 pub(crate) struct ScopeLabels {
@@ -38,7 +40,7 @@ pub(crate) struct ScopeLabels {
 
 /// The labels of a point, without its name. Those of its scope and resource are borrowed, not copied.
 pub(crate) struct PointLabels<'a> {
-    own: LabelPairs,
+    own: OwnLabels<'a>,
     shared: Option<&'a ScopeLabels>,
 }
 
@@ -81,11 +83,11 @@ impl ScopeLabels {
     ///
     /// # Errors
     /// The reason why one of its attributes cannot become a label.
-    pub(crate) fn labels(
-        &self,
-        attributes: &[KeyValue],
+    pub(crate) fn labels<'a>(
+        &'a self,
+        attributes: &'a [KeyValue],
         rules: &OtlpConfig,
-    ) -> Result<PointLabels<'_>, NameError> {
+    ) -> Result<PointLabels<'a>, NameError> {
         Ok(PointLabels { own: own_labels(attributes.iter(), rules)?, shared: Some(self) })
     }
 
@@ -94,11 +96,11 @@ impl ScopeLabels {
     ///
     /// # Errors
     /// The reason why one of the attributes cannot become a label.
-    pub(crate) fn target_info(
-        &self,
-        attributes: &[KeyValue],
+    pub(crate) fn target_info<'a>(
+        &'a self,
+        attributes: &'a [KeyValue],
         rules: &OtlpConfig,
-    ) -> Result<Option<PointLabels<'_>>, NameError> {
+    ) -> Result<Option<PointLabels<'a>>, NameError> {
         let is_other = |attribute: &&KeyValue| !IDENTIFYING.contains(&attribute.key.as_str());
         if self.identity.is_empty() || !attributes.iter().any(|attribute| is_other(&attribute)) {
             return Ok(None);
@@ -106,7 +108,8 @@ impl ScopeLabels {
         let kept =
             attributes.iter().filter(|attribute| rules.keeps_identifying_attributes || is_other(attribute));
         let mut pairs = own_labels(kept, rules)?;
-        pairs.extend(self.identity.clone());
+        pairs.retain(|(name, _)| !self.identity.contains_key(&**name));
+        pairs.extend(self.identity.iter().map(|(name, value)| (Cow::from(name), Cow::from(value))));
         Ok(Some(PointLabels { own: pairs, shared: None }))
     }
 }
@@ -117,7 +120,8 @@ impl PointLabels<'_> {
         let shared: Option<&ScopeLabels> = self.shared;
         let above = shared.into_iter().flat_map(|shared| shared.identity.iter().chain(&shared.scope));
         let below = shared.into_iter().flat_map(|shared| shared.promoted.iter());
-        above.chain(&self.own).chain(below).map(|(name, value)| (name.as_str(), value.as_str()))
+        let own = self.own.iter().map(|(name, value)| (&**name, &**value));
+        above.map(as_texts).chain(own).chain(below.map(as_texts))
     }
 
     /// Returns the cost of [`Self::label_set`]. Empty and hidden labels count too: they are in no set, but are read for each.
@@ -129,7 +133,8 @@ impl PointLabels<'_> {
 
     /// Builds a label set with a name and one more label, which win over others of the same name.
     pub(crate) fn label_set(&self, name: &str, more: Option<(&str, &str)>) -> LabelSet {
-        let mut all: Vec<(&str, &str)> = vec![(METRIC_NAME, name)];
+        let mut all: Vec<(&str, &str)> = Vec::with_capacity(2 + self.by_precedence().count());
+        all.push((METRIC_NAME, name));
         all.extend(more);
         all.extend(self.by_precedence());
         // The sort is stable, so the label that wins stays first.
@@ -138,6 +143,10 @@ impl PointLabels<'_> {
         all.retain(|(_, value)| !value.is_empty());
         LabelSet::from_sorted(all).expect("sorted, unique, and without empty texts")
     }
+}
+
+fn as_texts<'a>((name, value): (&'a String, &'a String)) -> (&'a str, &'a str) {
+    (name, value)
 }
 
 /// Returns `job` and `instance`, as far as the attributes of a resource define them.
@@ -160,23 +169,26 @@ pub(crate) fn identity_labels(attributes: &[KeyValue]) -> LabelPairs {
 fn own_labels<'a>(
     attributes: impl Iterator<Item = &'a KeyValue>,
     rules: &OtlpConfig,
-) -> Result<LabelPairs, NameError> {
+) -> Result<OwnLabels<'a>, NameError> {
     let mut sorted: Vec<&KeyValue> = attributes.collect();
     sorted.sort_by_key(|attribute| &attribute.key);
-    let mut pairs = LabelPairs::new();
+    let mut pairs = OwnLabels::with_capacity(sorted.len());
     for attribute in sorted {
-        let value = text(attribute.value.as_ref());
-        match pairs.entry(label_name(&attribute.key, rules)?.into_owned()) {
-            Entry::Occupied(mut joined) if !joined.get().is_empty() && rules.strategy.escapes() => {
-                joined.get_mut().push(';');
-                joined.get_mut().push_str(&value);
-            }
-            Entry::Occupied(mut other) => *other.get_mut() = value.into_owned(),
-            Entry::Vacant(entry) => {
-                entry.insert(value.into_owned());
-            }
-        }
+        pairs.push((label_name(&attribute.key, rules)?, text(attribute.value.as_ref())));
     }
+    // The sort is stable, so the values of one label stay in the order of their attributes.
+    pairs.sort_by(|(a, _), (b, _)| a.cmp(b));
+    pairs.dedup_by(|(name, value), (first_name, joined)| {
+        if name != first_name {
+            return false;
+        }
+        if !joined.is_empty() && rules.strategy.escapes() {
+            joined.to_mut().extend([";", &**value]);
+        } else {
+            *joined = std::mem::take(value);
+        }
+        true
+    });
     Ok(pairs)
 }
 
@@ -234,6 +246,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn attributes_of_one_label_are_joined_in_the_order_of_their_names() {
+        let attribute = |(key, text): (&str, &str)| KeyValue {
+            key: key.to_owned(),
+            value: Some(crate::wire::AnyValue {
+                value: Some(crate::wire::any_value::Value::StringValue(text.to_owned())),
+            }),
+        };
+        let attributes = [("a_b", "3"), ("a0", "x"), ("a.b", "1"), ("a/b", "2"), ("a-b", "")].map(attribute);
+        let labels = own_labels(attributes.iter(), &OtlpConfig::default()).expect("valid names");
+        let texts: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (&**name, &**value)).collect();
+        assert_eq!(texts, [("a0", "x"), ("a_b", "1;2;3")]);
+    }
+
+    #[test]
     fn names_of_labels() {
         let classic = OtlpConfig::default();
         let merging = OtlpConfig { preserves_underscores: false, ..OtlpConfig::default() };
@@ -274,6 +300,7 @@ mod tests {
         };
         let mut own = pairs(&["__name__", "b", "c", "job", "le"], "point");
         own.insert("empty".to_owned(), String::new());
+        let own = own.into_iter().map(|(name, value)| (Cow::from(name), Cow::from(value))).collect();
         let labels = PointLabels { own, shared: Some(&shared) }.label_set("m", Some(("le", "1")));
         assert_eq!(labels.to_string(), r#"m{a="resource", b="point", c="scope", job="identity", le="1"}"#);
     }
