@@ -3,11 +3,14 @@
 //! Nothing says what type a metric has, so none is written. Native histograms have no line, nor have staleness markers, which
 //! would come back as ordinary NaN; both are counted.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 use std::io::{self, Write};
 
 use model::labels::{METRIC_NAME, is_legacy_label_name, is_legacy_metric_name};
 use model::{LabelSet, Samples, TimestampMs, is_stale};
+
+/// Lines are written once they are this long together.
+const WRITE_BYTES: usize = 256 << 10;
 
 /// Counts of the samples written, and of those that have no text form.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,6 +39,8 @@ pub(super) fn write(
     metric: &[(LabelSet, Samples)],
     left: &mut WrittenCounts,
 ) -> io::Result<()> {
+    // A write through `out` for each part of a line would cost more than formatting it.
+    let mut lines = String::new();
     for (labels, samples) in metric {
         let name = series(labels);
         for (at, time_ms) in samples.timestamps.iter().enumerate() {
@@ -48,10 +53,16 @@ pub(super) fn write(
                 continue;
             }
             left.samples += 1;
-            writeln!(out, "{name} {} {}", value(samples.floats[at]), seconds(*time_ms))?;
+            lines.push_str(&name);
+            writeln!(lines, " {} {}", ValueText(samples.floats[at]), Seconds(*time_ms))
+                .map_err(io::Error::other)?;
+            if lines.len() >= WRITE_BYTES {
+                out.write_all(lines.as_bytes())?;
+                lines.clear();
+            }
         }
     }
-    Ok(())
+    out.write_all(lines.as_bytes())
 }
 
 /// Writes the end marker of the text.
@@ -80,21 +91,35 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('\n', "\\n").replace('"', "\\\""))
 }
 
-/// Writes the shortest text that parses back to exactly the same number.
-fn value(number: f64) -> String {
-    match number {
-        number if number.is_nan() => "NaN".to_owned(),
-        number if number.is_infinite() => if number > 0.0 { "+Inf" } else { "-Inf" }.to_owned(),
-        number if number != 0.0 && !(1e-5..1e16).contains(&number.abs()) => format!("{number:e}"),
-        number => format!("{number}"),
+/// The shortest text that parses back to exactly the same number.
+struct ValueText(f64);
+
+impl fmt::Display for ValueText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            number if number.is_nan() => f.write_str("NaN"),
+            number if number.is_infinite() => f.write_str(if number > 0.0 { "+Inf" } else { "-Inf" }),
+            number if number != 0.0 && !(1e-5..1e16).contains(&number.abs()) => write!(f, "{number:e}"),
+            number => number.fmt(f),
+        }
     }
 }
 
-fn seconds(time_ms: TimestampMs) -> String {
-    let sign = if time_ms < TimestampMs::ZERO { "-" } else { "" };
-    let whole = time_ms.0.unsigned_abs() / 1000;
-    let rest = time_ms.0.unsigned_abs() % 1000;
-    if rest == 0 { format!("{sign}{whole}") } else { format!("{sign}{whole}.{rest:03}") }
+/// A time in seconds, with three decimals or none.
+struct Seconds(TimestampMs);
+
+impl fmt::Display for Seconds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self(TimestampMs(ms)) = *self;
+        if ms < 0 {
+            f.write_str("-")?;
+        }
+        (ms.unsigned_abs() / 1000).fmt(f)?;
+        match ms.unsigned_abs() % 1000 {
+            0 => Ok(()),
+            rest => write!(f, ".{rest:03}"),
+        }
+    }
 }
 
 #[cfg(test)]
