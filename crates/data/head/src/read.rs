@@ -258,13 +258,21 @@ impl MatchedSeries {
         let postings = view.state().index.postings(pair);
         match self {
             Self::All => Ok(true),
-            Self::Undeleted(found) => Ok(!postings.shared_with(found).is_empty()),
-            Self::Some(found) => {
-                let shared = postings.shared_with(found);
-                any_listed(view, &shared, range)
-            }
+            Self::Undeleted(found) => Ok(postings.first_shared_with(found).is_some()),
+            Self::Some(found) => match postings.first_shared_with(found) {
+                None => Ok(false),
+                Some(slot) if is_slot_listed(view.state(), slot, range) => Ok(true),
+                Some(_) => {
+                    let shared = postings.shared_with(found);
+                    any_listed(view, &shared, range)
+                }
+            },
         }
     }
+}
+
+fn is_slot_listed(state: &HeadState, slot: u32, range: TimeRange) -> bool {
+    state.slots.series_ref(slot).is_some_and(|series| is_listed(state, series, range))
 }
 
 /// Returns whether the series in any of some slots may have a sample in a range.
@@ -274,8 +282,7 @@ fn any_listed(
     range: TimeRange,
 ) -> Result<bool, ViewInvalidated> {
     for (position, slot) in slots.iter().enumerate() {
-        let state = view.state();
-        if state.slots.series_ref(slot).is_some_and(|series| is_listed(state, series, range)) {
+        if is_slot_listed(view.state(), slot, range) {
             return Ok(true);
         }
         if position % STEP_ITEMS == STEP_ITEMS - 1 {
@@ -389,9 +396,7 @@ fn keep_in_range(
     let mut kept = RoaringBitmap::new();
     for slots in found.iter().collect::<Vec<u32>>().chunks(STEP_ITEMS) {
         let state = view.state();
-        let is_kept =
-            |slot: &u32| state.slots.series_ref(*slot).is_some_and(|series| is_listed(state, series, range));
-        kept.extend(slots.iter().copied().filter(is_kept));
+        kept.extend(slots.iter().copied().filter(|slot| is_slot_listed(state, *slot, range)));
         view.pause()?;
     }
     Ok(kept)

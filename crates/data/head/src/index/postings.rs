@@ -132,6 +132,21 @@ impl Postings {
         }
     }
 
+    /// Returns the first slot that is also in a set, without finding the others.
+    pub(crate) fn first_shared_with(&self, set: &RoaringBitmap) -> Option<u32> {
+        let bitmap = match self.as_list() {
+            Ok(list) => return list.iter().copied().find(|slot| set.contains(*slot)),
+            Err(bitmap) if bitmap.is_disjoint(set) => return None,
+            Err(bitmap) => bitmap,
+        };
+        // Each side skips to the other's next slot.
+        let mut slot = bitmap.min()?;
+        while !set.contains(slot) {
+            slot = bitmap.range(set.range(slot..).next()?..).next()?;
+        }
+        Some(slot)
+    }
+
     /// Returns how much heap memory it holds, roughly for a bitmap.
     pub(crate) fn size_bytes(&self) -> usize {
         match self {
@@ -167,6 +182,7 @@ mod tests {
             prop_assert_eq!(set(&postings), model.clone());
             prop_assert_eq!(postings.len(), model.len());
             prop_assert_eq!(postings.shared_with(&other), &model & &other);
+            prop_assert_eq!(postings.first_shared_with(&other), (&model & &other).min());
             let mut rest = other.clone();
             let mut common = other.clone();
             postings.remove_from(&mut rest);
