@@ -128,11 +128,12 @@ async fn large_rules_of_one_group_wait_for_each_other() {
     fs::write(dir.path().join("rules.yml"), rules).expect("a file");
     let norn = start_with_little_memory(dir.path(), "rule_files: [rules.yml]").await;
     let api = norn.api();
+    let expected = (4 * SERIES).to_string();
     until("the results of all rules", async || {
         let groups = api.data("/api/v1/rules", &[]).await?;
         assert!(!groups.to_string().contains("memory"), "{groups}");
         let data = api.data("/api/v1/query", &[("query", "sum({__name__=~'r.'})")]).await?;
-        if data["result"][0]["value"][1] == (4 * SERIES).to_string() { Ok(()) } else { Err(data.to_string()) }
+        if data["result"][0]["value"][1] == expected { Ok(()) } else { Err(data.to_string()) }
     })
     .await;
 }
