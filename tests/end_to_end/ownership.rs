@@ -34,29 +34,37 @@ async fn stored(api: &ApiClient) -> Result<BTreeMap<String, Vec<ResultSample>>, 
     Ok(found.into_iter().map(|(labels, samples)| (labels["instance"].clone(), samples)).collect())
 }
 
-/// Returns one of the planned times of a target: that of its most punctual scrape. On a busy machine others start late.
-fn planned_ms(samples: &[ResultSample]) -> i64 {
-    let times = samples.iter().map(|sample| sample.0);
-    let delays = |planned_ms: &i64| {
-        times.clone().map(|time_ms| (time_ms - planned_ms).rem_euclid(INTERVAL_MS)).sum::<i64>()
+/// Returns whether each scrape has an interval of its own, if one of them was punctual.
+///
+/// Any of them may be that one: on a busy machine scrapes start late, and a missed one may be made up just before the next.
+fn has_one_scrape_per_interval(samples: &[ResultSample]) -> bool {
+    samples.iter().any(|(planned_ms, _)| {
+        let round = |sample: &ResultSample| (sample.0 - planned_ms).div_euclid(INTERVAL_MS);
+        samples.is_sorted_by(|earlier, later| round(earlier) < round(later))
+    })
+}
+
+#[test]
+fn a_scrape_that_is_made_up_late_is_told_from_a_second_one() {
+    let is_right = |times: &[i64]| {
+        has_one_scrape_per_interval(&times.iter().map(|time_ms| (*time_ms, 0.0)).collect::<Vec<_>>())
     };
-    times.clone().min_by_key(delays).expect("it was scraped")
+    assert!(is_right(&[1858, 3816, 5834, 9804, 9916, 11_813, 13_809]));
+    assert!(!is_right(&[1858, 3816, 5834, 7812, 9810, 9916, 11_813, 13_809]));
 }
 
 /// Returns how many scrapes of a target are not stored; each that is must have been made alone, and in its order.
 fn missing(instance: &str, samples: &[ResultSample]) -> u64 {
-    let planned_ms = planned_ms(samples);
-    let round = |sample: &ResultSample| (sample.0 - planned_ms).div_euclid(INTERVAL_MS);
     for pair in samples.windows(2) {
         assert!(
             pair[1].1 > pair[0].1,
             "{instance}: a scraper wrote what it had asked before another: {pair:?}"
         );
-        assert!(
-            round(&pair[1]) > round(&pair[0]),
-            "{instance} was scraped twice in one interval: {samples:?}"
-        );
     }
+    assert!(
+        has_one_scrape_per_interval(samples),
+        "{instance} was scraped twice in one interval: {samples:?}"
+    );
     // The target counts: a value that nobody stored was asked for in vain, or by somebody else.
     let first = samples[0].1;
     let last = samples[samples.len() - 1].1;
