@@ -57,7 +57,9 @@ def run(lab: Lab, norn: str) -> None:
     files = make_files()
     data = make_data(files)
     targets = Targets(lab, make_pages(data), SCRAPE_INTERVAL_SECONDS)
-    cluster = start_empty(lab, "cluster", argparse.Namespace(norn=norn, shards=3, scrapers=1))
+    # With more shards, each read would have so few series that it runs on the async threads, unlike those of a real incident. In
+    # a debug build it then holds them for seconds, and heartbeats fail.
+    cluster = start_empty(lab, "cluster", argparse.Namespace(norn=norn, shards=1, scrapers=1))
     assert isinstance(cluster, LocalCluster)
     query_bytes = round(read_memory_limits()["querier"] * QUERIES_SHARE * PODS_SHARE)
     hub = Hub(cluster, f"--query.max-total-memory-bytes={query_bytes}")
