@@ -51,10 +51,10 @@ fn is_placeholder(value: &str) -> bool {
 
 /// Returns the value of a target's label as it is shown. Both `__param_NAME` and the annotation that sets it hold a parameter.
 pub fn hide_in_label<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
-    match name.split_once("_param_") {
-        Some((_, parameter)) if name.starts_with("__") && is_secret_parameter(parameter, value) => {
-            HIDDEN.into()
-        }
+    // Every label of every target comes here, and `contains` is several times as fast as `split_once`.
+    let is_parameter = name.starts_with("__") && name.contains("_param_");
+    match is_parameter.then(|| name.split_once("_param_")).flatten() {
+        Some((_, parameter)) if is_secret_parameter(parameter, value) => HIDDEN.into(),
         _ if name.starts_with("__") && name.trim_end_matches('_').ends_with("_path") => hide_in_query(value),
         _ => hide_in_url(value),
     }
