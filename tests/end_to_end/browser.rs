@@ -120,20 +120,47 @@ async fn a_browser_runs_an_example_and_searches_the_manual() {
     run("tests/manual.mjs", &[("NORN_URL", format!("http://{}", norn.address))]);
 }
 
+/// Runs scripts in turn against a standalone with the files of a directory in `ui/tests`.
+async fn run_with_files(fixtures: &str, scripts: &[&str]) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let port = free_ports(2);
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ui/tests").join(fixtures);
+    for name in ["norn.yml", "rules.yml", "alertmanager.yml"] {
+        let text = fs::read_to_string(fixtures.join(name)).expect("a file");
+        let text = text.replace("OWN_PORT", &port.to_string());
+        let text = text.replace("CLOSED_PORT", &(port + 1).to_string());
+        fs::write(dir.path().join(name), text).expect("a file");
+    }
+    let flags = [
+        "--config.file=norn.yml",
+        "--alertmanager.config-file=alertmanager.yml",
+        "--web.enable-admin-api",
+        "--web.enable-lifecycle",
+    ];
+    let norn = NornProcess::standalone(dir.path(), port, &flags).await;
+    let config_file = dir.path().join("norn.yml").display().to_string();
+    let variables = [("NORN_URL", format!("http://{}", norn.address)), ("CONFIG_FILE", config_file)];
+    for script in scripts {
+        run(script, &variables);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Chromium, node, and npm ci in ui/"]
 async fn a_browser_finds_what_matters_among_five_thousand_alerts() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let port = free_ports(2);
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ui/tests/storm");
-    for name in ["norn.yml", "rules.yml", "alertmanager.yml"] {
-        let text = fs::read_to_string(fixtures.join(name)).expect("a file");
-        fs::write(dir.path().join(name), text.replace("CLOSED_PORT", &(port + 1).to_string()))
-            .expect("a file");
-    }
-    let flags = ["--config.file=norn.yml", "--alertmanager.config-file=alertmanager.yml"];
-    let norn = NornProcess::standalone(dir.path(), port, &flags).await;
-    run("tests/storm.mjs", &[("NORN_URL", format!("http://{}", norn.address))]);
+    run_with_files("storm", &["tests/storm.mjs"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
+async fn a_browser_does_only_what_was_clicked_and_typed() {
+    run_with_files("everyday", &["tests/actions.mjs", "tests/typing.mjs"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Chromium, node, and npm ci in ui/"]
+async fn a_browser_shows_what_is_true_and_follows_links() {
+    run_with_files("everyday", &["tests/whole.mjs", "tests/links.mjs", "tests/causes.mjs"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

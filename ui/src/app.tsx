@@ -5,6 +5,7 @@ import { useDisclosure } from '@mantine/hooks';
 import { lazy, Suspense, useEffect, useRef } from 'react';
 import { Link, Navigate, Route, Routes, useLocation, useNavigate } from 'react-router';
 
+import { Outcomes } from './action';
 import { placeOfHash } from './alertmanager/api';
 import { useKeptInAddress } from './address';
 import { base } from './api';
@@ -99,7 +100,7 @@ export function App() {
   const isFirst = useRef(true);
   useEffect(() => {
     const place = placeOfHash(hash);
-    if (place) void navigate(place, { replace: true });
+    if (place) void navigate(place, { replace: true, state: 'link' });
   }, [hash]);
   useEffect(() => {
     document.title = `${title} · Norn`;
@@ -166,18 +167,20 @@ export function App() {
       </AppShell.Navbar>
       <AppShell.Main id="main" ref={main} tabIndex={-1} style={{ outline: 'none' }}>
         {current?.isOfOwn && ownAmongMany && <p className="aside">This page shows only {ownAmongMany.name}, whichever clusters are chosen.</p>}
-        <Boundary key={pathname}>
-          <Suspense fallback={<Loading />}>
-            <Routes>
-              {PLACES.map(({ path, title, page: Shown, isOfOwn }) => (
-                <Route key={path} path={path} element={isOfOwn && isOnlyReading ? <NoOwnCluster title={title} /> : <Shown />} />
-              ))}
-              <Route path="/" element={<Navigate to="/query" replace />} />
-              <Route path="/tsdb-status" element={<Navigate to={{ pathname: '/cardinality', search }} replace />} />
-              <Route path="*" element={<p>There is no page here.</p>} />
-            </Routes>
-          </Suspense>
-        </Boundary>
+        <Outcomes>
+          <Boundary key={pathname}>
+            <Suspense fallback={<Loading />}>
+              <Routes>
+                {PLACES.map(({ path, title, page: Shown, isOfOwn }) => (
+                  <Route key={path} path={path} element={isOfOwn && isOnlyReading ? <NoOwnCluster title={title} /> : <Shown />} />
+                ))}
+                <Route path="/" element={<Navigate to="/query" replace />} />
+                <Route path="/tsdb-status" element={<Navigate to={{ pathname: '/cardinality', search }} replace />} />
+                <Route path="*" element={<p>There is no page here.</p>} />
+              </Routes>
+            </Suspense>
+          </Boundary>
+        </Outcomes>
       </AppShell.Main>
     </AppShell>
   );

@@ -52,14 +52,6 @@ export function duration(ms: number): string {
   return text;
 }
 
-/** Reads `1h30m`; null when it is none. */
-export function parseDuration(text: string): number | null {
-  const match = /^(?:(\d+)y)?(?:(\d+)w)?(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m)?(?:(\d+)s)?(?:(\d+)ms)?$/.exec(text.trim());
-  if (!match || text.trim() === '') return null;
-  const total = UNITS.reduce((sum, [, size], at) => sum + Number(match[at + 1] ?? 0) * size, 0);
-  return total > 0 ? total : null;
-}
-
 /** A time with its zone: `2026-12-24 09:30:00 UTC+1`. */
 export function time(ms: number): string {
   const date = new Date(ms);
@@ -87,22 +79,6 @@ function day(date: Date): string {
 
 const two = (part: number) => String(part).padStart(2, '0');
 
-const TIME = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?\s*(Z|UTC)?(?:([+-])(\d\d?)(?::?(\d\d))?)?$/i;
-
-/** Reads a time as `time` writes it; one without a zone is in the zone that is shown. Null when it is none. */
-export function parseTime(text: string): number | null {
-  const match = TIME.exec(text.trim());
-  if (!match) return null;
-  const [, date, ofDay = '00:00', isUtc, sign, hours = '0', minutes = '0'] = match;
-  if (!isUtc && !sign && zone() === 'local') {
-    const ms = Date.parse(`${date}T${ofDay}`);
-    return Number.isNaN(ms) ? null : ms;
-  }
-  const offsetMs = (sign === '-' ? -1 : 1) * (Number(hours) * 60 + Number(minutes)) * 60_000;
-  const ms = Date.parse(`${date}T${ofDay}Z`) - offsetMs;
-  return Number.isNaN(ms) ? null : ms;
-}
-
 /** How long ago an RFC 3339 time was; `never` for the times that Go prints when none was set. */
 export function ago(text: string, nowMs = Date.now()): string {
   const ms = Date.parse(text);
@@ -118,7 +94,7 @@ export function withVisibleControls(text: string): string {
 
 /** A name as it may stand in a selector. */
 export function quoted(value: string): string {
-  return `"${value.replace(/\\/g, '\\\\').replace(/"/g, '\\"').replace(/\n/g, '\\n')}"`;
+  return `"${value.replace(/\\/g, '\\\\').replace(/"/g, '\\"').replace(/\n/g, '\\n').replace(/\r/g, '\\r').replace(/\t/g, '\\t')}"`;
 }
 
 const PLAIN_NAME = /^[a-zA-Z_][a-zA-Z0-9_]*$/;

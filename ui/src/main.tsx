@@ -44,11 +44,13 @@ const variables: CSSVariablesResolver = () => ({
   light: {
     '--mantine-color-dimmed': '#59616d',
     '--mantine-color-placeholder': '#646c78',
+    '--mantine-color-error': 'var(--bad)',
     '--mantine-color-body': '#ffffff',
   },
   dark: {
     '--mantine-color-dimmed': '#a9b1bd',
     '--mantine-color-placeholder': '#9aa3b0',
+    '--mantine-color-error': 'var(--bad)',
     '--mantine-color-body': '#1d2128',
     '--mantine-color-text': '#dfe3ea',
     '--mantine-color-dark-6': '#232831',
@@ -59,7 +61,10 @@ const variables: CSSVariablesResolver = () => ({
 
 const client = new QueryClient({
   defaultOptions: {
+    // By default, requests would wait without a word while the browser is offline.
+    mutations: { networkMode: 'always' },
     queries: {
+      networkMode: 'always',
       retry: false,
       refetchOnWindowFocus: false,
       staleTime: 1000,

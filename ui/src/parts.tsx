@@ -100,9 +100,16 @@ export function Answered<T>(props: {
   );
 }
 
-export function Card({ title, aside, children }: { title?: string; aside?: ReactNode; children: ReactNode }) {
+/** As the `ref` of what a link or a click has opened, this scrolls it into view. */
+export function reveal(element: HTMLElement | null): void {
+  // After a link to another page, the focus moves first, which scrolls too.
+  if (element) requestAnimationFrame(() => element.scrollIntoView({ block: 'nearest' }));
+}
+
+/** `isSubject` says that a link or a click has asked for this card. */
+export function Card({ title, aside, isSubject, children }: { title?: string; aside?: ReactNode; isSubject?: boolean; children: ReactNode }) {
   return (
-    <section className="card" aria-label={title}>
+    <section className="card" aria-label={title} ref={isSubject ? reveal : undefined}>
       {title && (
         <div style={{ display: 'flex', justifyContent: 'space-between', gap: '1rem', marginBottom: '0.6rem', flexWrap: 'wrap' }}>
           <h2 style={{ fontSize: '1rem', margin: 0 }}>{title}</h2>

@@ -37,6 +37,8 @@ export function DataTable<T>({ label, rows, columns, id, chosen, rowsAtFirst = R
   const sorted = by
     ? [...rows].sort((a, b) => {
         const [x, y] = [by(a), by(b)];
+        // NaN is neither smaller nor larger than a number, so it comes last in both directions.
+        if (Number.isNaN(x) || Number.isNaN(y)) return Number(Number.isNaN(x)) - Number(Number.isNaN(y));
         const sign = x < y ? -1 : x > y ? 1 : 0;
         return order!.isDown ? -sign : sign;
       })

@@ -23,9 +23,9 @@ await play({
     await page.goto(`${norn}/alerts?tz=utc&filter=DiskFull`);
     await page.getByText('When it fired before').click();
     const history = page.getByRole('group', { name: 'History of DiskFull' });
-    const line = (text) => history.locator('.history-line').filter({ hasText: text });
-    // The present firing counts. Neither a pending time does, nor an alert with a further label.
-    for (const [text, periods] of [['Any alert', '4 periods'], ['disk="a"', '3 periods'], ['disk="b"', '1 period']]) {
+    const line = (text) => history.locator('.history-line').filter({ hasText: text }).filter({ hasNotText: text.startsWith('mount') ? 'none' : 'mount' });
+    // The present firing counts. A pending time does not, and the alert with a further label, which has ended, has its own line.
+    for (const [text, periods] of [['Any of these', '4 periods'], ['mount="/var"', '1 period'], ['disk="a"', '3 periods'], ['disk="b"', '1 period']]) {
       assert.equal(await line(text).locator('summary').innerText(), `Fired in ${periods}`, text);
     }
     await history.getByLabel('Last').selectOption('24 hours');
@@ -44,12 +44,8 @@ await play({
     const button = row(page, 'a').getByRole('button', { name: 'Acknowledge' });
     const box = await button.boundingBox();
     assert.ok(box.height >= 44 && box.x + box.width <= PHONE.width, JSON.stringify(box));
-    await page.clock.setFixedTime(Date.now());
     await button.click();
     await row(page, 'a').getByText('acknowledged', { exact: true }).waitFor();
-    // The clock stands still, so this is the second tap of a double tap.
-    await row(page, 'b').getByRole('button', { name: 'Acknowledge' }).click();
-    await page.clock.setSystemTime(Date.now());
     await look('acknowledged');
 
     await row(page, 'a').getByRole('link', { name: 'Acknowledged DiskFull' }).click();

@@ -46,18 +46,35 @@ export async function lookAt(page, name, pictures) {
 }
 
 /** Plays each step on a page of its own. Arguments of the script: a directory for pictures, and a part of the steps' names. */
-export async function play(steps) {
+export async function play(steps, devices = { desktop: { viewport: { width: 1440, height: 900 } } }) {
   const [pictures, only = ''] = process.argv.slice(2);
   const browser = await launch();
-  const context = await browser.newContext({ viewport: { width: 1440, height: 900 } });
-  context.setDefaultTimeout(120_000);
-  for (const [name, step] of Object.entries(steps).filter(([what]) => what.includes(only))) {
-    const began = performance.now();
-    const page = await context.newPage();
-    page.on('pageerror', (error) => assert.fail(error));
-    await step(page, (view) => lookAt(page, view, pictures));
-    console.log(`${name}: ${((performance.now() - began) / 1000).toFixed(1)} s`);
-    await page.close();
+  for (const [device, options] of Object.entries(devices)) {
+    const context = await browser.newContext(options);
+    context.setDefaultTimeout(120_000);
+    for (const [name, step] of Object.entries(steps).filter(([what]) => what.includes(only))) {
+      const began = performance.now();
+      const page = await context.newPage();
+      page.on('pageerror', (error) => assert.fail(error));
+      const look = Object.keys(devices).length === 1 ? lookAt : (...view) => lookOnDevice(device, ...view);
+      await step(page, (view) => look(page, view, pictures), device);
+      console.log(`${device}: ${name}: ${((performance.now() - began) / 1000).toFixed(1)} s`);
+      await page.close();
+    }
+    await context.close();
   }
   await browser.close();
+}
+
+/** Checks the page as `lookAt` does, in the window that it has. */
+async function lookOnDevice(device, page, name, pictures) {
+  await page.waitForFunction(() => document.getAnimations().length === 0 && document.documentElement.scrollWidth <= innerWidth);
+  if (pictures) await page.screenshot({ path: `${pictures}/${name}-${device}.png` });
+  assert.deepEqual(await seriousFaults(page), [], name);
+}
+
+/** Plays all steps on a desktop and then on a phone, in a zone that is not UTC. A step's third argument names the device. */
+export function playOnBothDevices(steps) {
+  const timezoneId = 'Asia/Kolkata';
+  return play(steps, { desktop: { viewport: { width: 1440, height: 900 }, timezoneId }, phone: { viewport: { width: 390, height: 664 }, hasTouch: true, timezoneId } });
 }

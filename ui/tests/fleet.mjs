@@ -56,7 +56,7 @@ await play({
 
   async 'find the own targets by their cluster'(page) {
     await page.goto(`${norn}/targets?${new URLSearchParams({ search: 'cluster="eu"' })}`);
-    await page.getByText('1 of 1 up').waitFor();
+    await page.getByText(/^1 shown/).waitFor();
   },
 
   async 'silence an alert of the other cluster there'(page) {

@@ -79,7 +79,7 @@ for (const [text, expected] of [
   ['severity="none"', []],
   ['{team="db", severity!="page"}', ['Is-pager', 'Is-ticket']],
   ['severity=~"page|ticket"', ['Is-page', 'Is-ticket']],
-  ['severity=pag', ['Is-page', 'Is-pager']],
+  ['team=db pag', ['Is-page', 'Is-pager']],
   ['TICK', ['Is-ticket']],
   ['severity=~"("', []],
 ]) {
@@ -87,5 +87,5 @@ for (const [text, expected] of [
   const isShown = (names) => String([...document.querySelectorAll('.alert-group .name')].map((name) => name.textContent).toSorted()) === String(names);
   await page.waitForFunction(isShown, expected);
 }
-await page.getByText('Invalid regular expression').waitFor();
+await page.getByText('missing closing )').waitFor();
 await browser.close();

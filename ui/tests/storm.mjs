@@ -98,6 +98,10 @@ await play({
     assert.match(await page.getByRole('region', { name: 'Totals' }).innerText(), /Firing\s+5,03\d/);
     await look('not-loaded');
     await page.getByRole('button', { name: 'Load all alerts' }).click();
+    await page.waitForURL(/all=1/);
+    await page.reload();
+    await page.getByRole('button', { name: /2,030 firing/ }).waitFor();
+    await page.goto(`${norn}/alerts?filter=alertname%3DDiskFilling`);
     await page.getByRole('button', { name: /2,030 firing/ }).waitFor();
   },
 });

@@ -3,7 +3,7 @@
 import { keepPreviousData, useQuery, type UseQueryResult } from '@tanstack/react-query';
 
 import { ApiError, base, type Labels } from '../api';
-import { quoted } from '../format';
+import { type Matcher, matchersOf, matchersText, matcherText } from '../matchers';
 
 const EVERY_MS = 5000;
 /** How many alerts of one rule or name the pages load, unless somebody asks for all. */
@@ -12,13 +12,6 @@ export const ALERT_LIMIT = 2000;
 export const AUTHOR = 'norn.author';
 /** As the start of a silence, this means now by the server's clock. */
 const UNSET_TIME = '0001-01-01T00:00:00Z';
-
-export interface Matcher {
-  name: string;
-  value: string;
-  isRegex: boolean;
-  isEqual: boolean;
-}
 
 export interface Silence {
   id: string;
@@ -74,6 +67,8 @@ export interface PlannedGroup {
   lastLookAt: string | null;
   nextLookAt: string;
   failures: Failure[];
+  /** Parts of its last message that could not be made. */
+  templateErrors: { integration: string; error: string }[];
   alerts: Fate[];
 }
 
@@ -113,11 +108,11 @@ export async function askV2<T>(path: string, init: { method?: string; body?: unk
   return answer as T;
 }
 
-/** Creates or changes a silence. A new acknowledgement that is due starts by the server's clock. */
+/** Creates or changes a silence. A new one that is due starts by the server's clock, since the browser's may be ahead. */
 export async function saveSilence(draft: SilenceDraft): Promise<void> {
-  if (draft.annotations?.[UNTIL_RESOLVED] !== 'true') return askV2('silences', { method: 'POST', body: draft });
   // An edit of an acknowledgement that has ended meanwhile would make an ordinary silence, which mutes the next incident.
-  const isNew = draft.id === undefined || (await askV2<Silence>(`silence/${draft.id}`, {})).status.state === 'expired';
+  const hasEnded = async () => draft.annotations?.[UNTIL_RESOLVED] === 'true' && (await askV2<Silence>(`silence/${draft.id}`, {})).status.state === 'expired';
+  const isNew = draft.id === undefined || (await hasEnded());
   const startsAt = isNew && Date.parse(draft.startsAt) <= Date.now() ? UNSET_TIME : draft.startsAt;
   return askV2('silences', { method: 'POST', body: { ...draft, id: isNew ? undefined : draft.id, startsAt } });
 }
@@ -138,41 +133,6 @@ export function isMissing(error: unknown): boolean {
   return error instanceof ApiError && error.status === 404;
 }
 
-export function operator({ isRegex, isEqual }: Matcher): string {
-  return isRegex ? (isEqual ? '=~' : '!~') : isEqual ? '=' : '!=';
-}
-
-export function matcherText(matcher: Matcher): string {
-  const name = /^[a-zA-Z_][a-zA-Z0-9_]*$/.test(matcher.name) ? matcher.name : quoted(matcher.name);
-  return `${name}${operator(matcher)}${quoted(matcher.value)}`;
-}
-
-/** Matchers that select what has exactly these labels. */
-export function matchersOf(labels: Labels): Matcher[] {
-  return Object.entries(labels).map(([name, value]) => ({ name, value, isRegex: false, isEqual: true }));
-}
-
-const MATCHER = /^\s*("(?:[^"\\]|\\.)*"|[^\s"=!~,{}]+)\s*(=~|!~|!=|=)\s*("(?:[^"\\]|\\.)*"|[^\s",{}]*)\s*(?:,|$)/;
-
-/** Reads `a="b", c=~"d.*"`, with or without braces; or says what is wrong. */
-export function readMatchers(text: string): Matcher[] | string {
-  let rest = text.trim().replace(/^\{(.*)\}$/s, '$1').trim();
-  const plain = (part: string) => (part.startsWith('"') ? (JSON.parse(part) as string) : part);
-  const matchers: Matcher[] = [];
-  while (rest !== '') {
-    const match = MATCHER.exec(rest);
-    if (!match) return `expected name="value" at ${rest.slice(0, 40)}`;
-    const [whole, name, sign, value] = match as unknown as [string, string, string, string];
-    try {
-      matchers.push({ name: plain(name), value: plain(value), isRegex: sign.endsWith('~'), isEqual: !sign.startsWith('!') });
-    } catch {
-      return `a wrong escape in ${whole.trim()}`;
-    }
-    rest = rest.slice(whole.length).trim();
-  }
-  return matchers;
-}
-
 /** The path of the alerts that matchers select. */
 export function alertsPath(matchers: Matcher[]): string {
   return `alerts?${new URLSearchParams(matchers.map((matcher) => ['filter', matcherText(matcher)]))}`;
@@ -180,7 +140,7 @@ export function alertsPath(matchers: Matcher[]): string {
 
 /** Where a silence for these labels is made. */
 export function silenceLink(labels: Labels): string {
-  return `/silences?${new URLSearchParams({ filter: matchersOf(labels).map(matcherText).join(', ') })}`;
+  return `/silences?${new URLSearchParams({ filter: matchersText(matchersOf(labels)) })}`;
 }
 
 /** Returns the name of a receiver from a notification's link, which has it as a pattern: `web\.hook`. */
@@ -190,6 +150,12 @@ export function receiverOfPattern(pattern: string): string {
 
 /** Alertmanager's own addresses, which notifications link to, in those of this page; null for others. */
 export function placeOfHash(hash: string): string | null {
-  const match = /^#\/(alerts|silences)(?:\/new)?(?:\?(.*))?$/.exec(hash);
-  return match ? `/${match[1]}${match[2] ? `?${match[2]}` : ''}` : null;
+  const [, path = '', query] = /^#\/([^?]*)(?:\?(.*))?$/s.exec(hash) ?? [];
+  const params = new URLSearchParams(query);
+  if (path === 'alerts' || path === 'status') return `/${path}?${params}`;
+  const [isOfSilences, id, edit] = /^silences(?:\/([^/]+)(\/edit)?)?\/?$/.exec(path) ?? [];
+  if (!isOfSilences) return null;
+  const filter = params.get('filter') ?? '';
+  const wanted: Record<string, string> = id === 'new' ? { filter, comment: params.get('comment') ?? '' } : id ? { [edit ? 'edit' : 'id']: id } : { search: filter };
+  return `/silences?${new URLSearchParams(wanted)}`;
 }

@@ -1,8 +1,9 @@
 // From what was typed into the silence form to the silence that is saved. A field that was not touched keeps its stored value
 // exactly: its text may not show all of it, such as the milliseconds of a time or the line breaks of a comment.
 
-import { parseDuration, parseTime } from '../format';
-import { type Matcher, readMatchers, type Silence, type SilenceDraft, UNTIL_RESOLVED } from './api';
+import { type Matcher, readMatchers } from '../matchers';
+import { DURATION_FAULT, parseDuration, parseTime } from '../times';
+import { type Silence, type SilenceDraft, UNTIL_RESOLVED } from './api';
 
 /** The texts of the fields that were touched. The end is given as a time or as a duration, whichever was typed last. */
 export interface Typed {
@@ -25,7 +26,8 @@ export interface Reading {
   draft?: SilenceDraft;
 }
 
-const TIME_FAULT = 'as 2026-12-24 09:30';
+/** A start may have passed while the form was filled in. One that is older than this is a mistake, such as last year's date. */
+const START_AGE_MS_MAX = 5 * 60_000;
 
 export function readForm(typed: Typed, edited: Silence | undefined, nowMs: number): Reading {
   const matchers = typed.matchers === undefined ? (edited?.matchers ?? []) : readMatchers(typed.matchers);
@@ -52,12 +54,13 @@ export function readForm(typed: Typed, edited: Silence | undefined, nowMs: numbe
 
 function readStart(text: string | undefined, edited: Silence | undefined, nowMs: number): number | string {
   if (text === undefined) return edited ? Date.parse(edited.startsAt) : nowMs;
-  return ['', 'now'].includes(text.trim()) ? nowMs : (parseTime(text) ?? TIME_FAULT);
+  const startMs = ['', 'now'].includes(text.trim()) ? nowMs : parseTime(text);
+  return typeof startMs === 'number' && startMs < nowMs - START_AGE_MS_MAX ? 'that time has passed: type a later one, or now' : startMs;
 }
 
 function readEnd(end: Typed['end'], edited: Silence | undefined, fromMs: number): number | string {
-  if (!end) return edited ? Date.parse(edited.endsAt) : TIME_FAULT;
-  if (end.as === 'time') return parseTime(end.text) ?? TIME_FAULT;
+  if (!end) return edited ? Date.parse(edited.endsAt) : DURATION_FAULT;
+  if (end.as === 'time') return parseTime(end.text);
   const endMs = fromMs + (parseDuration(end.text) ?? NaN);
-  return Number.isNaN(new Date(endMs).getTime()) ? 'as 30m, 2h or 1d' : endMs;
+  return Number.isNaN(new Date(endMs).getTime()) ? DURATION_FAULT : endMs;
 }

@@ -2,13 +2,14 @@
 
 import { Button, TextInput } from '@mantine/core';
 import { useDebouncedValue } from '@mantine/hooks';
-import { useMutation, useQueryClient } from '@tanstack/react-query';
-import { type FormEvent, useState } from 'react';
+import { useState } from 'react';
 
+import { ActionButton } from '../action';
 import { duration, plural, time } from '../format';
 import { keep, recall } from '../kept';
+import { matchersText } from '../matchers';
 import { Card, Fault, LabelList } from '../parts';
-import { alertsPath, AUTHOR, isAcknowledgement, type KnownAlert, matcherText, saveSilence, type Silence, useV2 } from './api';
+import { alertsPath, AUTHOR, isAcknowledgement, type KnownAlert, saveSilence, type Silence, useV2 } from './api';
 import { readForm, type Reading, type Typed } from './draft';
 
 /** How long a silence lasts when nobody says. */
@@ -18,34 +19,38 @@ const SHOWN_MAX = 10;
 
 const faultOf = (read: unknown) => (typeof read === 'string' ? read : undefined);
 
-export function SilenceForm({ filter, edited, onDone }: { filter: string; edited?: Silence | undefined; onDone: () => void }) {
-  const [typed, setTyped] = useState<Typed>(edited ? {} : { matchers: filter, end: { as: 'duration', text: LASTS }, author: recall(AUTHOR) ?? '', comment: '' });
+/** Returns what the form of a new silence begins with. */
+export function newSilence(matchers: string, comment: string): Typed {
+  return { matchers, end: { as: 'duration', text: LASTS }, author: recall(AUTHOR) ?? '', comment };
+}
+
+/** Returns the same for a copy of an expired silence, which lasts as long as that did. */
+export function copySilence(old: Silence): Typed {
+  const minutes = Math.round((Date.parse(old.endsAt) - Date.parse(old.startsAt)) / 60_000);
+  const end = { as: 'duration' as const, text: minutes > 0 ? duration(minutes * 60_000) : LASTS };
+  return { ...newSilence(matchersText(old.matchers), old.comment.replace(/\n/g, ' ')), end, ...(isAcknowledgement(old) && { isUntilResolved: true }) };
+}
+
+export function SilenceForm({ first = {}, edited, onDone }: { first?: Typed; edited?: Silence; onDone: () => void }) {
+  const [typed, setTyped] = useState(first);
   const type = (change: Typed) => setTyped((old) => ({ ...old, ...change }));
-  const client = useQueryClient();
-  const save = useMutation({
-    mutationFn: saveSilence,
-    onSuccess: async () => {
-      if (typed.author !== undefined) keep(AUTHOR, typed.author);
-      await client.invalidateQueries({ queryKey: ['v2'] });
-      onDone();
-    },
-  });
   const reading = readForm(typed, edited, Date.now());
   const { matchers, draft } = reading;
-  const submit = (event: FormEvent) => {
-    event.preventDefault();
+  const save = async () => {
     // "Now" has moved on since the form was drawn.
     const current = readForm(typed, edited, Date.now()).draft;
-    if (current) save.mutate(current);
-    else type({});
+    if (!current) throw new Error('Its start or its end has passed meanwhile.');
+    await saveSilence(current);
+    if (typed.author !== undefined) keep(AUTHOR, typed.author);
+    return `${matchersText(current.matchers)} is silenced from ${time(Date.parse(current.startsAt))} until ${time(Date.parse(current.endsAt))}.`;
   };
   return (
-    <Card title={edited ? 'Edit silence' : 'New silence'}>
-      <form onSubmit={submit} style={{ display: 'grid', gap: '0.7rem' }}>
+    <Card title={edited ? 'Edit silence' : 'New silence'} isSubject>
+      <form style={{ display: 'grid', gap: '0.7rem' }}>
         <TextInput
           label="Matchers"
           description={'All of them must match: instance="db1", severity=~"page|ticket"'}
-          value={typed.matchers ?? edited?.matchers.map(matcherText).join(', ')}
+          value={typed.matchers ?? matchersText(edited?.matchers ?? [])}
           onChange={(e) => type({ matchers: e.currentTarget.value })}
           error={faultOf(matchers)}
           classNames={{ input: 'mono' }}
@@ -61,12 +66,11 @@ export function SilenceForm({ filter, edited, onDone }: { filter: string; edited
           Also end it once its alerts have resolved
         </label>
         {typeof matchers !== 'string' && matchers.length > 0 && <Preview path={alertsPath(matchers)} />}
-        {save.error && <Fault error={save.error} title="The silence was not saved" />}
         <div style={{ display: 'flex', gap: '0.6rem', alignItems: 'center' }}>
-          <Button type="submit" disabled={!draft} loading={save.isPending}>
+          <ActionButton type="submit" size="sm" variant="filled" disabled={!draft} act={save} failure="The silence was not saved" changes="v2" onDone={onDone}>
             {edited ? 'Save' : 'Create'}
-          </Button>
-          <Button variant="default" onClick={onDone}>
+          </ActionButton>
+          <Button variant="default" onClick={() => onDone()}>
             Cancel
           </Button>
         </div>
@@ -75,7 +79,10 @@ export function SilenceForm({ filter, edited, onDone }: { filter: string; edited
   );
 }
 
-/** Start, duration and end. Of the last two, the one that was not typed follows the other. */
+/**
+ * Start, duration and end. Of the last two, the one that was not typed follows the other. A field that is left shows its time with
+ * date and zone, so that neither midnight nor the header's zone changes its meaning.
+ */
 function Times({ typed, reading, edited, onType }: { typed: Typed; reading: Reading; edited: Silence | undefined; onType: (change: Typed) => void }) {
   const { startMs, endMs, durationMs } = reading;
   const durationText = typed.end?.as === 'duration' ? typed.end.text : undefined;
@@ -88,6 +95,7 @@ function Times({ typed, reading, edited, onType }: { typed: Typed; reading: Read
         placeholder={`now, or ${time(Date.now()).replace(/:\d\d .*/, '')}`}
         value={typed.start ?? (edited ? time(Date.parse(edited.startsAt)) : '')}
         onChange={(e) => onType({ start: e.currentTarget.value })}
+        onBlur={() => typeof startMs === 'number' && /\d/.test(typed.start ?? '') && onType({ start: time(startMs) })}
         error={faultOf(startMs)}
         w={260}
       />
@@ -102,6 +110,7 @@ function Times({ typed, reading, edited, onType }: { typed: Typed; reading: Read
         label="End"
         value={endText ?? (typeof endMs === 'string' ? '' : time(endMs))}
         onChange={(e) => onType({ end: { as: 'time', text: e.currentTarget.value } })}
+        onBlur={() => typeof endMs === 'number' && endText !== undefined && onType({ end: { as: 'time', text: time(endMs) } })}
         error={durationText === undefined ? faultOf(durationMs) : undefined}
         w={260}
       />

@@ -5,12 +5,13 @@ import { Link } from 'react-router';
 
 import { isAlarm, RunbookLink } from '../alarms';
 import { LinkThere } from '../clusters/elsewhere';
+import type { Filter } from '../filter';
 import { ago, count, duration } from '../format';
-import { type Column, DataTable, LabelList, Long, Pill } from '../parts';
+import { type Column, DataTable, LabelList, Long, More, Pill, reveal } from '../parts';
 import { HeldAlert } from '../rules/held';
 import { Acknowledge } from './acknowledge';
 import { silenceLink } from './api';
-import { History } from './history';
+import { Timeline } from './history';
 import type { Knowledge } from './knowledge';
 import { Notified } from './notified';
 import { ruleLink } from './source';
@@ -80,7 +81,7 @@ const COLUMNS: Column<Triaged>[] = [
     sort: (alert) => alert.rank,
   },
   { title: 'Active since', isNumber: true, cell: (alert) => ago(alert.activeAt ?? ''), sort: (alert) => Date.parse(alert.activeAt ?? '') },
-  { title: 'Value', isNumber: true, cell: (alert) => !isOfAlarm(alert) && alert.value && String(Number(alert.value.replace('Inf', 'Infinity'))), sort: (alert) => Number(alert.value) },
+  { title: 'Value', isNumber: true, cell: (alert) => !isOfAlarm(alert) && alert.value && String(Number(alert.value.replace('Inf', 'Infinity'))), sort: (alert) => Number(alert.value.replace('Inf', 'Infinity')) },
 ];
 
 /** The cluster of an alert, and the graph that its rule saw there. */
@@ -156,9 +157,13 @@ interface GroupProps {
   areMany: boolean;
   /** It holds until somebody folds or unfolds the group. */
   isOpenAtFirst: boolean;
+  /** Whether a link has asked for it. */
+  isSubject: boolean;
+  filter: Filter;
 }
 
-export function Group({ of, knowledge, areMany, isOpenAtFirst }: GroupProps) {
+export function Group({ of, knowledge, areMany, isOpenAtFirst, isSubject, filter }: GroupProps) {
+  const [range, setRange] = useState('7d');
   const [chosen, setChosen] = useState<boolean | null>(null);
   const isOpen = chosen ?? isOpenAtFirst;
   const { name, sources, alerts } = of;
@@ -170,7 +175,7 @@ export function Group({ of, knowledge, areMany, isOpenAtFirst }: GroupProps) {
   const summary = Object.entries(counts).flatMap(([state, many]) => (many > 0 ? [`${count(many)} ${state}`] : []));
   const origin = !sources[0] ? 'sent to the Alertmanager' : isAlarm(sources[0].rule) ? 'built-in alarm' : `group ${sources[0].group.name}`;
   return (
-    <section className="card alert-group" aria-label={name}>
+    <section className="card alert-group" aria-label={name} ref={isSubject ? reveal : undefined}>
       <h2>
         <button type="button" aria-expanded={isOpen} onClick={() => setChosen(!isOpen)}>
           <span className="name">{name || 'Alerts without a name'}</span>
@@ -182,7 +187,11 @@ export function Group({ of, knowledge, areMany, isOpenAtFirst }: GroupProps) {
       </h2>
       {isOpen && <Expressions sources={[...new Set(alerts.flatMap(({ source }) => source ?? []))]} />}
       {isOpen && <DataTable label={`Alerts of ${name}`} rows={alerts} rowsAtFirst={ROWS} columns={columns} id={(alert) => JSON.stringify([clusterName(alert), alert.labels])} />}
-      {isOpen && sources.some(({ rule }) => !isAlarm(rule)) && <History of={of} />}
+      {isOpen && sources.some(({ rule }) => !isAlarm(rule)) && (
+        <More title="When it fired before">
+          {() => <Timeline name={name} filter={filter} range={range} onRange={setRange} intervalMs={Math.max(...sources.map(({ group }) => group.interval * 1000))} />}
+        </More>
+      )}
     </section>
   );
 }

@@ -1,24 +1,27 @@
-// When the alerts of a rule fired before: a timeline from the series ALERTS. It is queried only once it is unfolded.
+// When alerts fired, also those that have ended: a timeline from the series ALERTS.
 
 import { NativeSelect } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
 import { type ReactNode, useState } from 'react';
+import { Link } from 'react-router';
 
-import { ask, type Labels, type MatrixSeries } from '../api';
-import { useChosenClusters } from '../clusters/choice';
+import { ask, type MatrixSeries } from '../api';
+import type { Filter } from '../filter';
 import { count, duration, plural, selector, time } from '../format';
+import { type Matcher, matchersOf, matchersText } from '../matchers';
 import { Answered, type Column, DataTable, LabelList, More } from '../parts';
-import type { AlertGroup, Triaged } from './triage';
 
 const MINUTE_MS = 60_000;
 const DAY_MS = 1440 * MINUTE_MS;
 const RANGES = [
-  { label: '24 hours', rangeMs: DAY_MS, stepMs: 5 * MINUTE_MS },
-  { label: '7 days', rangeMs: 7 * DAY_MS, stepMs: 30 * MINUTE_MS },
-  { label: '30 days', rangeMs: 30 * DAY_MS, stepMs: 120 * MINUTE_MS },
+  { value: '1d', label: '24 hours', rangeMs: DAY_MS, stepMs: 5 * MINUTE_MS },
+  { value: '7d', label: '7 days', rangeMs: 7 * DAY_MS, stepMs: 30 * MINUTE_MS },
+  { value: '30d', label: '30 days', rangeMs: 30 * DAY_MS, stepMs: 120 * MINUTE_MS },
 ];
-/** How many alerts of a group get a line of their own. Each line is a query. */
-const LINES_MAX = 10;
+/** The server cuts a longer answer, with a warning. */
+const SERIES_MAX = 1000;
+/** How many lines are shown at first. */
+const LINES = 20;
 
 interface Period {
   startMs: number;
@@ -31,63 +34,70 @@ interface Span extends Period {
   nowMs: number;
 }
 
-export function History({ of }: { of: AlertGroup }) {
-  return <More title="When it fired before">{() => <Timeline of={of} />}</More>;
+/** Returns the page with the past of the alerts of one name, among those that `others` select. */
+export function historyLink(alertname: string, range = '7d', others: Matcher[] = []): string {
+  return `/alerts?${new URLSearchParams({ history: range, filter: matchersText([...matchersOf({ alertname }), ...others]) })}`;
 }
 
-function Timeline({ of: { name, alerts, sources } }: { of: AlertGroup }) {
-  const [choice, setChoice] = useState(() => ({ range: RANGES[1]!, nowMs: Date.now() }));
-  const { range, nowMs } = choice;
-  // A shorter step would show the time between two evaluations as a pause.
-  const stepMs = Math.max(range.stepMs, ...sources.map(({ group }) => group.interval * 1000));
+interface TimelineProps {
+  /** With a name, each of its alerts has a line. Otherwise each name has one. */
+  name: string | undefined;
+  filter: Filter;
+  range: string;
+  onRange: (range: string) => void;
+  /** The longest time between two evaluations. A shorter step would show it as a pause. */
+  intervalMs: number;
+}
+
+export function Timeline({ name, filter, range: chosen, onRange, intervalMs }: TimelineProps) {
+  const [nowMs] = useState(Date.now);
+  const range = RANGES.find(({ value }) => value === chosen) ?? RANGES[0]!;
+  const stepMs = Math.max(range.stepMs, intervalMs);
   const endMs = Math.ceil(nowMs / stepMs) * stepMs;
   const span = { startMs: endMs - Math.ceil(range.rangeMs / stepMs) * stepMs, endMs, stepMs, nowMs };
-  const firingIn = (labels: Labels) => `max_over_time(${selector({ ...labels, __name__: 'ALERTS', alertstate: 'firing' })}[${duration(stepMs)}])`;
+  const matchers = [...matchersOf({ alertstate: 'firing', ...(name !== undefined && { alertname: name }) }), ...filter.matchers];
+  const firing = `max_over_time(ALERTS{${matchersText(matchers)}}[${duration(stepMs)}])`;
+  const query = name === undefined ? `max by (alertname) (${firing})` : firing;
+  const params = { query, start: (span.startMs + stepMs) / 1000, end: endMs / 1000, step: stepMs / 1000, limit: SERIES_MAX };
+  const answer = useQuery({
+    queryKey: ['history', params, nowMs],
+    queryFn: ({ signal }) => ask<{ result: MatrixSeries[] }>('query_range', params, { signal, method: 'POST' }),
+  });
+  const titleOf = ({ metric }: MatrixSeries) =>
+    name === undefined ? <Link to={historyLink(metric.alertname ?? '', range.value, filter.matchers)}>{metric.alertname}</Link> : <LabelList labels={metric} without={['alertstate']} />;
   return (
-    <div className="rows history" role="group" aria-label={`History of ${name}`}>
+    <div className="rows history" role="group" aria-label={`History of ${name ?? 'all alerts'}`}>
       <div className="toolbar">
-        <NativeSelect label="Last" size="xs" data={RANGES.map(({ label }) => label)} value={range.label} onChange={(e) => setChoice({ range: RANGES[e.currentTarget.selectedIndex]!, nowMs: Date.now() })} />
+        <NativeSelect label="Last" size="xs" data={RANGES.map(({ value, label }) => ({ value, label }))} value={range.value} onChange={(e) => onRange(e.currentTarget.value)} />
         <span className="aside">In steps of {duration(stepMs)}. A step is marked if the alert fired at any time in it.</span>
       </div>
-      <Line title={`Any alert named ${name}`} query={`max(${firingIn({ alertname: name })})`} isMeant={() => true} span={span} />
-      {alerts.slice(0, LINES_MAX).map((alert) => (
-        <Line key={selector(alert.labels)} title={<AlertTitle alert={alert} />} query={firingIn(alert.labels)} isMeant={(labels) => isSeriesOf(alert, labels)} span={span} />
-      ))}
+      <Answered of={answer}>{({ result }) => <Lines name={name} series={result.filter(({ metric }) => filter.hasWords(metric))} titleOf={titleOf} span={span} />}</Answered>
       <div className="ends aside">
         <span>{time(span.startMs)}</span>
         <span>{time(nowMs)}</span>
       </div>
-      {alerts.length > LINES_MAX && (
-        <p className="aside">
-          {count(LINES_MAX)} of {plural(alerts.length, 'alert')} have a line. Use the filter to see others.
-        </p>
-      )}
     </div>
   );
 }
 
-function AlertTitle({ alert: { labels } }: { alert: Triaged }) {
-  return Object.keys(labels).length > 1 ? <LabelList labels={labels} without={['alertname']} /> : 'This alert';
-}
-
-/** A selector also finds alerts with further labels. The series of this alert adds only its state and the cluster's labels. */
-function isSeriesOf(alert: Triaged, series: Labels): boolean {
-  const external = alert.source?.group.cluster?.labels;
-  return !external || Object.keys(series).every((name) => name === 'alertstate' || name in alert.labels || name in external);
-}
-
-function Line({ title, query, isMeant, span }: { title: ReactNode; query: string; isMeant: (labels: Labels) => boolean; span: Span }) {
-  const params = { query, start: (span.startMs + span.stepMs) / 1000, end: span.endMs / 1000, step: span.stepMs / 1000 };
-  const clusters = useChosenClusters();
-  const answer = useQuery({
-    queryKey: ['history', params, clusters, span.nowMs],
-    queryFn: ({ signal }) => ask<{ result: MatrixSeries[] }>('query_range', params, { signal, method: 'POST' }),
-  });
+/** Those that fired last come first. */
+function Lines({ name, series, titleOf, span }: { name: string | undefined; series: MatrixSeries[]; titleOf: (one: MatrixSeries) => ReactNode; span: Span }) {
+  const [linesMax, setLinesMax] = useState(LINES);
+  if (series.length === 0) return <p className="aside">No firing is stored for this time.</p>;
+  const lastSeconds = ({ values }: MatrixSeries) => values?.at(-1)?.[0] ?? 0;
+  const sorted = series.toSorted((a, b) => lastSeconds(b) - lastSeconds(a));
   return (
-    <div className="history-line">
-      <div className="wraps">{title}</div>
-      <Answered of={answer}>{({ result }) => <Periods periods={joinSteps(result.filter(({ metric }) => isMeant(metric)), span)} span={span} />}</Answered>
-    </div>
+    <>
+      {name !== undefined && series.length > 1 && <Line title="Any of these alerts" periods={joinSteps(series, span)} span={span} />}
+      {sorted.slice(0, linesMax).map((one) => (
+        <Line key={selector(one.metric)} title={titleOf(one)} periods={joinSteps([one], span)} span={span} />
+      ))}
+      {series.length > linesMax && (
+        <button type="button" className="plain-button" onClick={() => setLinesMax(linesMax * 5)}>
+          {count(linesMax)} of {plural(series.length, 'line')}. Show more
+        </button>
+      )}
+    </>
   );
 }
 
@@ -109,22 +119,19 @@ const COLUMNS: Column<Period>[] = [
   { title: 'Until', cell: ({ endMs }) => time(endMs) },
 ];
 
-function Periods({ periods, span }: { periods: Period[]; span: Span }) {
+function Line({ title, periods, span }: { title: ReactNode; periods: Period[]; span: Span }) {
   const share = (ms: number) => `${(100 * ms) / (span.nowMs - span.startMs)}%`;
   return (
-    <>
+    <div className="history-line">
+      <div className="wraps">{title}</div>
       <div className="history-track" aria-hidden="true">
         {periods.map(({ startMs, endMs }) => (
           <span key={startMs} title={`${time(startMs)} to ${time(endMs)}`} style={{ right: share(span.nowMs - endMs), width: share(endMs - startMs) }} />
         ))}
       </div>
-      {periods.length === 0 ? (
-        <p className="aside">No firing is stored for this time.</p>
-      ) : (
-        <More title={`Fired in ${plural(periods.length, 'period')}`}>
-          {() => <DataTable label="Periods of firing" rows={periods.toReversed()} columns={COLUMNS} id={({ startMs }) => String(startMs)} />}
-        </More>
-      )}
-    </>
+      <More title={`Fired in ${plural(periods.length, 'period')}`}>
+        {() => <DataTable label="Periods of firing" rows={periods.toReversed()} columns={COLUMNS} id={({ startMs }) => String(startMs)} />}
+      </More>
+    </div>
   );
 }

@@ -49,9 +49,9 @@ export class Knowledge {
 
   deliveries({ fingerprint, status }: KnownAlert): Delivery[] {
     return (this.fates.get(fingerprint) ?? []).map(({ group, fate: planned }) => {
-      const fate = withSilences(planned, status.silencedBy);
-      // A group that was notified once may fail later, or in one integration of several.
-      return { group, fate, hasFailed: isFailing(group) && (fate.state === 'waiting' || fate.state === 'told') };
+      const fate = withStatus(planned, status);
+      // An alert counts as told only once all integrations have it. A later failure is about the group's other alerts.
+      return { group, fate, hasFailed: group.failures.length > 0 && fate.state === 'waiting' };
     });
   }
 
@@ -70,14 +70,11 @@ function append<K, V>(lists: Map<K, V[]>, key: K, value: V): void {
   else lists.set(key, [value]);
 }
 
-export function isFailing(group: PlannedGroup): boolean {
-  return group.failures.length > 0;
-}
-
-/** The plan is that of the group's last check, and a silence holds at once. */
-function withSilences(fate: Fate, by: string[]): Fate {
-  if (by.length > 0) return { ...fate, state: 'silenced', by };
-  return fate.state === 'silenced' ? { ...fate, state: 'waiting' } : fate;
+/** The plan is that of the group's last check, and silences and inhibitions begin and end at once. */
+function withStatus(fate: Fate, { silencedBy, inhibitedBy }: KnownAlert['status']): Fate {
+  if (silencedBy.length > 0) return { ...fate, state: 'silenced', by: silencedBy };
+  if (inhibitedBy.length > 0) return { ...fate, state: 'inhibited', by: inhibitedBy };
+  return fate.state === 'silenced' || fate.state === 'inhibited' ? { ...fate, state: 'waiting' } : fate;
 }
 
 /** `knowledge` is missing where this server has no Alertmanager, and while `isPending`. */

@@ -3,7 +3,7 @@
 import { Link } from 'react-router';
 
 import { duration } from '../format';
-import { Pill } from '../parts';
+import { Long, Pill } from '../parts';
 import { type Fate, isAcknowledgement, type KnownAlert, type PlannedGroup } from './api';
 import type { Knowledge } from './knowledge';
 
@@ -14,6 +14,11 @@ export function Notified({ name, known, knowledge }: { name: string; known: Know
       {group.receiver} {hasFailed ? <Pill tone="bad">failed</Pill> : <Pill tone={TONES[fate.state]}>{isAcknowledged(fate, knowledge) ? 'acknowledged' : NAMES[fate.state]}</Pill>}
       <div className="reason">
         {hasFailed ? <Failures group={group} /> : <Reason fate={fate} mutedBy={group.mutedBy} nextMs={Date.parse(group.nextLookAt)} knowledge={knowledge} />}
+        {group.templateErrors.map(({ integration, error }) => (
+          <div key={integration + error} className="bad-text">
+            {integration}: a template failed: <Long text={error} />
+          </div>
+        ))}
       </div>
     </div>
   ));
@@ -60,7 +65,7 @@ function Reason({ fate, mutedBy, nextMs, knowledge }: { fate: Fate; mutedBy: str
       return (
         <>
           {(fate.by ?? []).map((id) => (
-            <Link key={id} to="/silences" style={{ marginRight: 6 }}>
+            <Link key={id} to={`/silences?${new URLSearchParams({ id })}`} style={{ marginRight: 6 }}>
               {knowledge.silence(id)?.comment || id}
             </Link>
           ))}

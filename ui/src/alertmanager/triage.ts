@@ -29,6 +29,8 @@ export interface Triaged extends Alert {
   isUndelivered: boolean;
   /** Silenced or inhibited. */
   isSuppressed: boolean;
+  /** The time intervals of its route keep it from a receiver. */
+  isMuted: boolean;
   /** It fires, and only another cluster knows whether it was delivered or silenced. */
   isDeliveryUnknown: boolean;
   receivers: string[];
@@ -107,13 +109,15 @@ function keyedRules(ruleGroups: RuleGroup[]): { key: string; source: RuleSource 
 }
 
 function triaged(alert: Alert, isRemote: boolean, known: KnownAlert | undefined, knowledge: Knowledge | undefined): Triaged {
-  const isUndelivered = known !== undefined && knowledge!.deliveries(known).some(({ hasFailed }) => hasFailed);
+  const deliveries = known ? knowledge!.deliveries(known) : [];
+  const isUndelivered = deliveries.some(({ hasFailed }) => hasFailed);
+  const isMuted = deliveries.some(({ fate }) => fate.state === 'muted');
   const isSuppressed = known?.status.state === 'suppressed';
   const isDeliveryUnknown = isRemote && !known && alert.state === 'firing';
   const urgency = isUndelivered ? 0 : alert.state !== 'firing' ? 3 : isSuppressed ? 2 : 1;
   const rank = urgency * SEVERITIES.length + severityRank(alert.labels.severity ?? '');
   const receivers = known?.receivers.map(({ name }) => name) ?? [];
-  return { ...alert, ...(known && { known }), isRemote, isUndelivered, isSuppressed, isDeliveryUnknown, receivers, rank };
+  return { ...alert, ...(known && { known }), isRemote, isUndelivered, isSuppressed, isMuted, isDeliveryUnknown, receivers, rank };
 }
 
 /** Returns the name of the cluster whose rule made an alert; empty without one. */

@@ -17,6 +17,7 @@ export function FailedNotifications() {
   const own = useOwnAmongMany();
   const failures = (data?.groups ?? []).flatMap(({ receiver, failures: failed = [] }) => failed.map((failure) => ({ receiver, ...failure })));
   if (failures.length === 0) return null;
+  const hasWaitingAlerts = data?.omittedAlerts ?? data?.groups.some((group) => group.failures.length > 0 && group.alerts.some(({ state }) => state === 'waiting'));
   const integrations = [...new Map(failures.toReversed().map((failure) => [`${failure.receiver}, ${failure.integration}`, failure.reason]))];
   return (
     <Notice tone="bad" title={`${plural(failures.length, 'notification')} failed${own ? ` in ${own.name}` : ''}`} isUrgent>
@@ -26,7 +27,7 @@ export function FailedNotifications() {
         </div>
       ))}
       {integrations.length > NAMED_MAX && <div>and {count(integrations.length - NAMED_MAX)} more</div>}
-      <Link to="/alerts?state=undelivered">Undelivered alerts</Link>
+      {hasWaitingAlerts ? <Link to="/alerts?state=undelivered">Undelivered alerts</Link> : <Link to="/alerts?history=1d">No firing alert waits for them. See what fired before</Link>}
     </Notice>
   );
 }

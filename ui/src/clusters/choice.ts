@@ -4,10 +4,16 @@ import { useSyncExternalStore } from 'react';
 
 const PARAMETER = 'clusters';
 
-const read = (text: string | null) => [...new Set((text ?? '').split(',').map((name) => name.trim()))].filter(Boolean);
+/** Returns the clusters that parameters choose. */
+export function readClusters(params: URLSearchParams): string[] {
+  return [...new Set((params.get(PARAMETER) ?? '').split(',').map((name) => name.trim()))].filter(Boolean);
+}
 
-let current = read(new URLSearchParams(location.search).get(PARAMETER));
+let current = readClusters(new URLSearchParams(location.search));
 const listeners = new Set<() => void>();
+
+// A link keeps the choice, and Back returns to the one that the earlier view had.
+addEventListener('popstate', () => chooseClusters(readClusters(new URLSearchParams(location.search))));
 
 /** Returns the names of those that are asked; none for all. */
 export function chosenClusters(): string[] {
@@ -15,6 +21,7 @@ export function chosenClusters(): string[] {
 }
 
 export function chooseClusters(names: string[]): void {
+  if (String(names) === String(current)) return;
   current = names;
   listeners.forEach((listener) => listener());
 }

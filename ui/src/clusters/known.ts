@@ -107,6 +107,11 @@ export function useOwnAmongMany(): KnownCluster | undefined {
   return areMany ? all.find(({ isOwn }) => isOwn) : undefined;
 }
 
+/** Returns the external labels of the own cluster. Filters match them, although the own lists do not show them. */
+export function useOwnLabels(): Labels {
+  return useClusters().known.all.find(({ isOwn }) => isOwn)?.labels ?? {};
+}
+
 /** Returns whether the choice of clusters includes the own one. */
 export function useIsOwnChosen(): boolean {
   const { own } = useClusters().known;

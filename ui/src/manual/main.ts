@@ -12,6 +12,14 @@ const list = element('search-results');
 /** Addresses are relative to this one, so that they work below any prefix of a proxy. */
 const contents = element<HTMLAnchorElement>('contents-link').href;
 
+try {
+  // The web page's switch for dark colours stores its choice under this key.
+  const colours = localStorage.getItem('mantine-color-scheme-value');
+  if (colours === 'light' || colours === 'dark') document.documentElement.style.colorScheme = colours;
+} catch {
+  // A browser that stores nothing has its own colours.
+}
+
 let loading: Promise<ManualSearch> | undefined;
 
 async function fetchSearch(): Promise<ManualSearch> {

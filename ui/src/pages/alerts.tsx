@@ -1,23 +1,24 @@
 // The alerts that are pending or firing: what failed, totals, and folded groups with the most urgent first. The filters are in the
 // address, under the names that Alertmanager's links use.
 
-import { Button, NativeSelect, TextInput } from '@mantine/core';
-import { useDeferredValue, useMemo, useState } from 'react';
-import { Link } from 'react-router';
+import { Button } from '@mantine/core';
+import { useMemo, useState } from 'react';
+import { Link, useLocation, useNavigationType } from 'react-router';
 
 import { useAddressField } from '../address';
 import type { RulesAndAlarms } from '../alarms';
 import { ALERT_LIMIT, receiverOfPattern } from '../alertmanager/api';
-import { readFilter } from '../alertmanager/filter';
 import { Group, severityTone } from '../alertmanager/group';
+import { Timeline } from '../alertmanager/history';
 import { type Knowledge, useKnowledge } from '../alertmanager/knowledge';
 import { type AlertGroup, bySeverity, clusterName, select, triage, type Triaged } from '../alertmanager/triage';
 import { FailedNotifications, FailingRules } from '../alertmanager/trouble';
 import { useApi } from '../api';
 import { LinksThere, otherClusters } from '../clusters/elsewhere';
 import { useClusters, useIsOwnChosen, useOwnAmongMany } from '../clusters/known';
+import { FilterField, FilterSelect, isChosen, useFilter } from '../filter';
 import { count, plural } from '../format';
-import { Answered, Empty, Fault, Loading, Notice, Page, Pill, Stats } from '../parts';
+import { Answered, Card, Empty, Fault, Loading, Notice, Page, Pill, Stats } from '../parts';
 import { RejectedResources } from '../resources';
 
 const EVERY_MS = 5000;
@@ -32,20 +33,47 @@ const STATES = {
   firing: (alert: Triaged) => alert.state === 'firing',
   undelivered: (alert: Triaged) => alert.isUndelivered,
   suppressed: (alert: Triaged) => alert.isSuppressed,
+  muted: (alert: Triaged) => alert.isMuted,
   pending: (alert: Triaged) => alert.state === 'pending',
 };
-const STATE_CHOICES = [{ value: '', label: 'all' }, ...Object.keys(STATES)];
+const EXAMPLE = 'severity="page", team=~"db|web", or any text';
+/** With one of these parameters all alerts are loaded, so that a filter misses none. */
+const LOADS_ALL = ['all', 'filter', 'search', 'state', 'receiver'];
 
 export default function AlertsPage() {
-  const [limit, setLimit] = useState<number | undefined>(ALERT_LIMIT);
+  const [range, setRange] = useAddressField('history');
+  return range ? <Past range={range} onRange={setRange} /> : <Present />;
+}
+
+function Past({ range, onRange }: { range: string; onRange: (range: string) => void }) {
+  const [text, setText] = useAddressField('filter');
+  const filter = useFilter(text);
+  const rules = useApi<RulesAndAlarms>('rules', { type: 'alert', exclude_alerts: 'true' });
+  const name = filter.matchers.find((matcher) => matcher.name === 'alertname' && matcher.isEqual && !matcher.isRegex)?.value;
+  const groups = rules.data?.data.groups.filter((group) => name === undefined || group.rules.some((rule) => rule.name === name)) ?? [];
+  return (
+    <Page title="What fired before" aside={<Link to="/alerts">Current alerts</Link>}>
+      <FilterField value={text} onChange={setText} filter={filter} example={EXAMPLE} />
+      <Card>
+        <Timeline name={name} filter={filter} range={range} onRange={onRange} intervalMs={Math.max(0, ...groups.map(({ interval }) => interval * 1000))} />
+      </Card>
+      <p className="aside">Only the alerts of rules are stored, not those that other programs have sent.</p>
+    </Page>
+  );
+}
+
+function Present() {
+  const params = new URLSearchParams(useLocation().search);
+  const [, setAll] = useAddressField('all');
+  const limit = LOADS_ALL.some((name) => params.get(name)) ? undefined : ALERT_LIMIT;
   const answer = useApi<RulesAndAlarms>('rules', { type: 'alert', ...(limit && { alert_limit: String(limit) }) }, EVERY_MS);
   const { knowledge, isPending, error } = useKnowledge(limit);
   return (
-    <Page title="Alerts">
+    <Page title="Alerts" aside={<Link to="/alerts?history=1d">What fired before</Link>}>
       <FailedNotifications />
       <RejectedResources kinds={['PrometheusRule', 'AlertmanagerConfig']} />
       {error ? <Fault error={error} title="Notification status is unavailable" /> : null}
-      <Answered of={answer}>{(listed) => (isPending ? <Loading /> : <Overview listed={listed} knowledge={knowledge} onLoadAll={() => setLimit(undefined)} />)}</Answered>
+      <Answered of={answer}>{(listed) => (isPending ? <Loading /> : <Overview listed={listed} knowledge={knowledge} onLoadAll={() => setAll('1')} />)}</Answered>
     </Page>
   );
 }
@@ -83,7 +111,7 @@ function NotLoaded({ groups, knowledge, onLoadAll }: { groups: AlertGroup[]; kno
   if (names.size === 0) return null;
   return (
     <Notice tone="warn" title={`Only the first ${count(ALERT_LIMIT)} alerts of ${[...names].join(', ')} are loaded`}>
-      The totals of firing and pending alerts include the others. The filter and all other numbers do not.{' '}
+      The totals of firing and pending alerts include the others. All other numbers do not.{' '}
       <Button size="compact-sm" variant="default" onClick={onLoadAll}>
         Load all alerts
       </Button>
@@ -135,26 +163,31 @@ function Totals({ groups, alerts, hasAlertmanager }: { groups: AlertGroup[]; ale
 function Filtered({ groups, alerts, knowledge, areMany }: { groups: AlertGroup[]; alerts: Triaged[]; knowledge: Knowledge | undefined; areMany: boolean }) {
   const total = alerts.length;
   const [cluster, setCluster] = useAddressField('cluster');
-  const clusters = [...new Set([...alerts.map(clusterName), cluster])].filter(Boolean).toSorted();
-  const [text, setText] = useAddressField('filter');
+  const clusters = [...new Set(alerts.map(clusterName))].filter(Boolean).toSorted();
+  const [text, setText] = useAddressField('filter', 'search');
   const [state, setState] = useAddressField('state');
   const [pattern, setPattern] = useAddressField('receiver');
   const receiver = receiverOfPattern(pattern);
   const [groupsMax, setGroupsMax] = useState(GROUPS);
-  const settled = useDeferredValue(text);
-  const filter = useMemo(() => readFilter(settled), [settled]);
+  const filter = useFilter(text);
+  const location = useLocation();
+  // What is typed or chosen here must not scroll the page.
+  const isLinked = (useNavigationType() !== 'REPLACE' || location.state === 'link') && Boolean(text || state || receiver);
   const shown = useMemo(() => {
-    const hasState = Object.entries(STATES).find(([name]) => name === state)?.[1] ?? (() => true);
-    return select(groups, (alert) => hasState(alert) && (!cluster || clusterName(alert) === cluster) && (!receiver || !knowledge || alert.receivers.includes(receiver)) && filter.matches(alert.labels));
+    const states = Object.entries(STATES).filter(([name]) => isChosen(name, state));
+    const hasState = (alert: Triaged) => state === '' || states.some(([, test]) => test(alert));
+    // Notifications and silences see an alert with its external labels.
+    const matches = (alert: Triaged) => filter.matches({ ...alert.source?.group.cluster?.labels, ...alert.known?.labels, ...alert.labels }, ...Object.values(alert.annotations));
+    return select(groups, (alert) => hasState(alert) && (!cluster || clusterName(alert) === cluster) && (!receiver || !knowledge || alert.receivers.includes(receiver)) && matches(alert));
   }, [groups, state, cluster, receiver, knowledge, filter]);
-  const isUnknownLeftOut = (receiver !== '' || state === 'undelivered' || state === 'suppressed') && alerts.some((alert) => alert.isDeliveryUnknown);
+  const isUnknownLeftOut = (receiver !== '' || ['undelivered', 'suppressed', 'muted'].includes(state)) && alerts.some((alert) => alert.isDeliveryUnknown);
   const matching = shown.reduce((sum, group) => sum + group.alerts.length, 0);
   return (
     <>
       <div className="toolbar">
-        <TextInput label="Filter" placeholder='severity="page", team=~"db|web", or any text' value={text} onChange={(e) => setText(e.currentTarget.value)} className="grow" maw={520} />
-        <NativeSelect label="State" data={STATE_CHOICES} value={state} onChange={(e) => setState(e.currentTarget.value)} />
-        {(areMany || cluster) && <NativeSelect label="Cluster" data={[{ value: '', label: 'all' }, ...clusters]} value={cluster} onChange={(e) => setCluster(e.currentTarget.value)} />}
+        <FilterField value={text} onChange={setText} filter={filter} example={EXAMPLE} />
+        <FilterSelect label="State" choices={Object.keys(STATES)} value={state} onChange={setState} />
+        {(areMany || cluster) && <FilterSelect label="Cluster" choices={clusters} value={cluster} onChange={setCluster} />}
         {receiver && (
           <Button variant="default" onClick={() => setPattern('')}>
             Only receiver {receiver} ×
@@ -165,10 +198,10 @@ function Filtered({ groups, alerts, knowledge, areMany }: { groups: AlertGroup[]
           {plural(total, 'alert')} in {plural(shown.length, 'group')}
         </span>
       </div>
-      {shown.length === 0 && <Empty title="No alert matches the filter">{filter.fault ?? (isUnknownLeftOut && 'Alerts whose delivery is unknown here are left out.')}</Empty>}
+      {shown.length === 0 && <Empty title="No alert matches the filter">{isUnknownLeftOut && 'Alerts whose delivery is unknown here are left out.'}</Empty>}
       <div className="rows">
         {shown.slice(0, groupsMax).map((group, at) => (
-          <Group key={group.key} of={group} knowledge={knowledge} areMany={areMany} isOpenAtFirst={shown.length <= UNFOLDED_MAX || (at === 0 && group.alerts[0]!.isUndelivered)} />
+          <Group key={group.key} of={group} knowledge={knowledge} areMany={areMany} filter={filter} isSubject={isLinked && at === 0} isOpenAtFirst={shown.length <= UNFOLDED_MAX || (at === 0 && group.alerts[0]!.isUndelivered)} />
         ))}
       </div>
       {shown.length > groupsMax && (

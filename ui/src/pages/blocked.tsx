@@ -1,17 +1,20 @@
 // The queries that an operator has blocked, and the form that blocks one more.
 
 import { Button, Switch, Textarea, TextInput } from '@mantine/core';
-import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query';
+import { useQuery } from '@tanstack/react-query';
 import { useState } from 'react';
 
+import { ActionButton } from '../action';
 import { ask } from '../api';
 import { useCaller } from '../caller';
-import { Card, type Column, DataTable, Fault, Long, Yaml } from '../parts';
+import { Card, type Column, DataTable, Long, Yaml } from '../parts';
 
 const PATH = 'status/blocked_queries';
 const EVERY_MS = 10_000;
 /** The server lists 1,024 bytes of a query, less a character that would be split. */
 const CUT_BYTES = 1021;
+
+export const mayBeCut = (query: string) => new TextEncoder().encode(query).length >= CUT_BYTES;
 
 interface Block {
   source: 'config' | 'api';
@@ -50,8 +53,7 @@ export function useBlocks() {
 
 export function BlockForm({ target, isChangeable, hasState, onClose }: { target: BlockTarget; isChangeable: boolean; hasState: boolean; onClose: () => void }) {
   const { query } = target;
-  const client = useQueryClient();
-  const isCut = new TextEncoder().encode(query).length >= CUT_BYTES;
+  const isCut = mayBeCut(query);
   const [pattern, setPattern] = useState(isCut ? `${query.trimStart().replace(/[\\.+*?()|[\]{}^$]/g, '\\$&')}.*` : query);
   const [isRegex, setIsRegex] = useState(isCut);
   const [includesRules, setIncludesRules] = useState(false);
@@ -59,16 +61,12 @@ export function BlockForm({ target, isChangeable, hasState, onClose }: { target:
   const [dashboard, setDashboard] = useState(target.dashboard ?? '');
   const [panel, setPanel] = useState(target.panel ?? '');
   const otherWay = hasState ? 'This needs --web.enable-admin-api; or add these lines to the file, and reload' : 'This hub keeps no state: add these lines to its file, and reload';
-  const block = useMutation({
-    mutationFn: () => ask('admin/blocked_queries', { pattern, dashboard, panel, regex: String(isRegex), include_rules: String(includesRules), reason }, { method: 'POST' }),
-    onSuccess: async () => {
-      await client.invalidateQueries({ queryKey: [PATH] });
-      onClose();
-    },
-  });
+  const block = async () => {
+    await ask('admin/blocked_queries', { pattern, dashboard, panel, regex: String(isRegex), include_rules: String(includesRules), reason }, { method: 'POST' });
+    return <Long text={`Blocked ${describeBlock(pattern, dashboard, panel)}`} />;
+  };
   return (
-    <Card title="Block a query" aside={isChangeable ? 'All queriers of this cluster will refuse it' : otherWay}>
-      {block.error && <Fault error={block.error} title="The query was not blocked" />}
+    <Card title="Block a query" aside={isChangeable ? 'All queriers of this cluster will refuse it' : otherWay} isSubject>
       <div className="toolbar">
         <Textarea className="grow" label="Query" placeholder="any of the dashboard" value={pattern} onChange={(e) => setPattern(e.currentTarget.value)} />
         <TextInput label="Dashboard" placeholder="any" value={dashboard} onChange={(e) => setDashboard(e.currentTarget.value)} />
@@ -78,7 +76,7 @@ export function BlockForm({ target, isChangeable, hasState, onClose }: { target:
       <div className="toolbar">
         <Switch label="Regular expression" checked={isRegex} onChange={(e) => setIsRegex(e.currentTarget.checked)} />
         <Switch label="In rules too" checked={includesRules} onChange={(e) => setIncludesRules(e.currentTarget.checked)} />
-        <Button disabled={!isChangeable} loading={block.isPending} onClick={() => block.mutate()}>Block</Button>
+        <ActionButton size="sm" variant="filled" disabled={!isChangeable} act={block} failure="The query was not blocked" changes={PATH} onDone={onClose}>Block</ActionButton>
         <Button variant="default" onClick={onClose}>Close</Button>
       </div>
       {!isChangeable && <Yaml label="Lines for the file" of={writeLines({ pattern, regex: isRegex, dashboard, panel, include_rules: includesRules, reason })} />}
@@ -86,12 +84,16 @@ export function BlockForm({ target, isChangeable, hasState, onClose }: { target:
   );
 }
 
+function describeBlock(pattern: string, dashboard: string, panel: string): string {
+  return [pattern || 'all queries', dashboard && `of dashboard ${dashboard}`, panel && `in panel ${panel}`].filter(Boolean).join(' ');
+}
+
+async function unblock({ pattern, dashboard = '', panel = '' }: Block) {
+  await ask('admin/blocked_queries/remove', { pattern, dashboard, panel }, { method: 'POST' });
+  return <Long text={`Unblocked ${describeBlock(pattern, dashboard, panel)}`} />;
+}
+
 export function BlockedQueries({ blocks }: { blocks: Block[] }) {
-  const client = useQueryClient();
-  const unblock = useMutation({
-    mutationFn: ({ pattern, dashboard = '', panel = '' }: Block) => ask('admin/blocked_queries/remove', { pattern, dashboard, panel }, { method: 'POST' }),
-    onSettled: () => client.invalidateQueries({ queryKey: [PATH] }),
-  });
   const columns: Column<Block>[] = [
     { title: 'Query', cell: (block) => <span className="mono"><Long text={block.pattern || 'any'} /></span> },
     { title: 'Matched as', cell: (block) => (block.regex ? 'regular expression' : 'text') },
@@ -102,14 +104,13 @@ export function BlockedQueries({ blocks }: { blocks: Block[] }) {
       title: 'Actions',
       cell: (block) =>
         block.source === 'config' ? 'in norn.blocked_queries' : (
-          <Button size="compact-sm" variant="default" onClick={() => unblock.mutate(block)}>Unblock</Button>
+          <ActionButton act={() => unblock(block)} failure="The query was not unblocked" changes={PATH}>Unblock</ActionButton>
         ),
     },
   ];
   return (
     <Card title="Blocked queries">
-      {unblock.error && <Fault error={unblock.error} title="The query was not unblocked" />}
-      <DataTable label="Blocked queries" rows={blocks} columns={columns} id={(block) => String(blocks.indexOf(block))} />
+      <DataTable label="Blocked queries" rows={blocks} columns={columns} id={(block) => JSON.stringify(block)} />
     </Card>
   );
 }

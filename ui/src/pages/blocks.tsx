@@ -1,10 +1,12 @@
 // The catalogue of blocks: over time by resolution and level, and each in detail.
 
-import { Button, NativeSelect } from '@mantine/core';
-import { useMemo, useState } from 'react';
+import { Button } from '@mantine/core';
+import { useMemo } from 'react';
 
+import { useAddressField } from '../address';
 import { AlarmNotices } from '../alarms';
 import { type Block, type Blocks, useApi } from '../api';
+import { FilterSelect } from '../filter';
 import { bytes, count, duration, plural, time } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, Page, Pill, Stats } from '../parts';
 import { zoneName } from '../zone';
@@ -34,12 +36,15 @@ function state(block: Block) {
 }
 
 export default function BlocksPage() {
-  const [limit, setLimit] = useState(LIMIT);
-  const [chosen, setChosen] = useState<string>();
-  const [want, setWant] = useState({ shard: '', level: '', resolution: '', state: 'active' });
+  const [more, setMore] = useAddressField('more');
+  const limit = more ? LIMIT_MAX : LIMIT;
+  const [chosen, setChosen] = useAddressField('block');
+  const fields = { shard: useAddressField('shard'), level: useAddressField('level'), resolution: useAddressField('resolution'), state: useAddressField('state') };
+  // An empty parameter is left out, and without one the active blocks are shown.
+  const want = { shard: fields.shard[0], level: fields.level[0], resolution: fields.resolution[0], state: fields.state[0] === 'all' ? '' : fields.state[0] || 'active' };
   const blocks = useApi<Blocks>('status/blocks', { limit }, EVERY_MS);
   const pick = (name: keyof typeof want, label: string, values: string[]) => (
-    <NativeSelect label={label} value={want[name]} onChange={(e) => setWant({ ...want, [name]: e.currentTarget.value })} data={[{ value: '', label: 'all' }, ...values]} />
+    <FilterSelect label={label} value={want[name]} onChange={(value) => fields[name][1](value || (name === 'state' ? 'all' : ''))} choices={values} />
   );
   return (
     <Page title="Blocks">
@@ -74,9 +79,9 @@ export default function BlocksPage() {
                 {pick('state', 'State', ['active', 'to be deleted', 'damaged'])}
                 {total > all.length && (
                   <span>
-                    The {count(all.length)} that end last.{' '}
+                    The totals and filters cover only the {count(all.length)} that end last.{' '}
                     {limit < LIMIT_MAX && (
-                      <Button variant="default" size="compact-sm" onClick={() => setLimit(LIMIT_MAX)}>
+                      <Button variant="default" size="compact-sm" onClick={() => setMore('1')}>
                         Load {count(Math.min(total, LIMIT_MAX))}
                       </Button>
                     )}
@@ -88,7 +93,7 @@ export default function BlocksPage() {
                   <Timeline blocks={found} chosen={chosen} onChoose={setChosen} />
                 </Card>
               )}
-              {shown && <Details block={shown} />}
+              {shown && <Details key={shown.id} block={shown} />}
               <Card title="All blocks" aside={plural(found.length, 'block')}>
                 <DataTable label="Blocks" rows={found} columns={columns(setChosen)} id={(block) => block.id} chosen={chosen} />
               </Card>
@@ -218,7 +223,7 @@ function Details({ block }: { block: Block }) {
     ['Merged from', block.parents.length === 0 ? 'cut from a head' : <span className="mono">{block.parents.join(' ')}</span>],
   ];
   return (
-    <Card title={`Block ${block.id}`}>
+    <Card title={`Block ${block.id}`} isSubject>
       <table className="data">
         <tbody>
           {facts.map(([name, value]) => (

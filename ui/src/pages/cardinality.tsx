@@ -1,63 +1,71 @@
 // Where the series come from, and what grows: metrics, labels and pairs by their share, the labels of one metric, the
 // values of one label. It has all of Prometheus's page TSDB status, whose address leads here.
 
-import { NativeSelect, TextInput } from '@mantine/core';
+import { NativeSelect } from '@mantine/core';
 import { useQuery } from '@tanstack/react-query';
-import { useState } from 'react';
 import { Link, useSearchParams } from 'react-router';
 
+import { useAddressField } from '../address';
 import { ask, type Count, type TsdbStatus, useApi } from '../api';
 import { useOneCluster } from '../clusters/known';
+import { FilterField, useFilter } from '../filter';
 import { bytes, count, labelName, quoted, time } from '../format';
-import { Answered, Bar, Card, type Column, DataTable, Empty, Page, Stats } from '../parts';
+import { Answered, Bar, Card, type Column, DataTable, Empty, Notice, Page, Stats } from '../parts';
 import { type Compared, countBy, growth, inspect } from '../usage/growth';
 
 const LIMITS = ['20', '100', '1000'];
 /** Since when growth is measured: to count what was reads a chunk of each series. */
 const SINCE = [
-  { value: '', label: 'not compared' },
+  { value: 'none', label: 'not compared' },
   { value: '1h', label: 'an hour ago' },
   { value: '1d', label: 'a day ago' },
   { value: '1w', label: 'a week ago' },
 ];
 /** With more series than this, growth is only measured when somebody asks for it. */
 const COMPARED_MAX = 1_000_000;
-/** How many labels of a metric are counted: two queries each. */
-const LABELS_MAX = 30;
+/** How many labels of a metric are counted at once: two queries each. */
+const LABELS_AT_ONCE = 5;
+/** The longest lists that the server makes. A filter searches those. */
+const SEARCHED_MAX = 10_000;
 /** How many values of a label are listed. */
 const VALUES_MAX = 100;
 
 export default function CardinalityPage() {
   const [params, setParams] = useSearchParams();
-  const [limit, setLimit] = useState(LIMITS[0]!);
-  const [chosen, setChosen] = useState<string | null>(null);
-  const [text, setText] = useState('');
+  const [rows, setLimit] = useAddressField('limit');
+  const limit = LIMITS.includes(rows) ? rows : LIMITS[0]!;
+  const [chosen, setChosen] = useAddressField('since');
+  const [text, setText] = useAddressField('search');
+  const filter = useFilter(text);
+  const open = (subject: Record<string, string>) => setParams([...[...params].filter(([name]) => name !== 'metric' && name !== 'label'), ...Object.entries(subject)]);
   const [metric, label] = [params.get('metric') ?? '', params.get('label') ?? ''];
   const clusters = useOneCluster();
-  const status = useApi<TsdbStatus>('status/tsdb', { limit, clusters });
+  const status = useApi<TsdbStatus>('status/tsdb', { limit: text ? SEARCHED_MAX : limit, clusters });
   return (
     <Page title={clusters ? `Cardinality of ${clusters}` : 'Cardinality'}>
       <Answered of={status}>
         {(told) => {
           const total = told.headStats.numSeries;
           if (total === 0) return <Empty title="No series yet">Let something be scraped, or send samples by remote write.</Empty>;
-          const since = chosen ?? (total > COMPARED_MAX ? '' : '1h');
-          const compared = { since, clusters };
-          const isMeant = (one: Count) => one.name.toLowerCase().includes(text.toLowerCase());
+          const since = SINCE.find(({ value }) => value === chosen)?.value ?? (total > COMPARED_MAX ? 'none' : '1h');
+          const compared = { since: since === 'none' ? '' : since, clusters };
+          const find = (counts: Count[], toLabels: (name: string) => Record<string, string> = () => ({})) => counts.filter(({ name }) => filter.matches(toLabels(name), name)).slice(0, Number(limit));
+          const isCut = [told.seriesCountByMetricName, told.seriesCountByLabelValuePair].some((counts) => counts.length >= SEARCHED_MAX);
           return (
             <>
               <Heads of={told.headStats} />
               <div className="toolbar">
-                <TextInput className="grow" label="Filter" placeholder="part of a name" value={text} onChange={(e) => setText(e.currentTarget.value)} />
+                <FilterField value={text} onChange={setText} filter={filter} example="part of a name" />
                 <NativeSelect label="Rows per list" value={limit} onChange={(e) => setLimit(e.currentTarget.value)} data={LIMITS} />
                 <NativeSelect label="Growth since" value={since} onChange={(e) => setChosen(e.currentTarget.value)} data={SINCE} />
               </div>
-              {metric && label && <Values metric={metric} label={label} compared={compared} onClose={() => setParams({ metric })} />}
-              {metric && <Labels metric={metric} compared={compared} onChoose={(name) => setParams({ metric, label: name })} onClose={() => setParams({})} />}
-              <Metrics of={told.seriesCountByMetricName.filter(isMeant)} total={total} compared={compared} onChoose={(name) => setParams({ metric: name })} />
-              <Share title="Label pairs" of={told.seriesCountByLabelValuePair.filter(isMeant)} total={total} unit="Series" />
-              <Share title="Labels by number of values" of={told.labelValueCountByLabelName.filter(isMeant)} total={null} unit="Values" />
-              <Share title="Labels by memory of their values" of={told.memoryInBytesByLabelName.filter(isMeant)} total={null} unit="Memory" show={bytes} />
+              {isCut && <Notice tone="plain">The filter searches the {count(SEARCHED_MAX)} largest entries of each list.</Notice>}
+              {metric && label && <Values key={label} metric={metric} label={label} compared={compared} onClose={() => open({ metric })} />}
+              {metric && <Labels key={metric} metric={metric} isSubject={!label} compared={compared} onChoose={(name) => open({ metric, label: name })} onClose={() => open({})} />}
+              <Metrics of={find(told.seriesCountByMetricName, (name) => ({ __name__: name }))} total={total} compared={compared} onChoose={(name) => open({ metric: name })} />
+              <Share title="Label pairs" of={find(told.seriesCountByLabelValuePair, (pair) => Object.fromEntries([pair.split(/=(.*)/s)]))} total={total} unit="Series" />
+              <Share title="Labels by number of values" of={find(told.labelValueCountByLabelName)} total={null} unit="Values" />
+              <Share title="Labels by memory of their values" of={find(told.memoryInBytesByLabelName)} total={null} unit="Memory" show={bytes} />
             </>
           );
         }}
@@ -164,22 +172,25 @@ function Close({ onClose, children }: { onClose: () => void; children?: React.Re
 }
 
 /** The labels of one metric by how many values they have: what to drop or aggregate away. */
-function Labels(props: { metric: string; compared: Compared; onChoose: (name: string) => void; onClose: () => void }) {
-  const { metric, compared, onChoose, onClose } = props;
+function Labels(props: { metric: string; isSubject: boolean; compared: Compared; onChoose: (name: string) => void; onClose: () => void }) {
+  const { metric, isSubject, compared, onChoose, onClose } = props;
   const selector = inspect(`__name__=${quoted(metric)}`);
   const labels = useQuery({
     queryKey: ['labels of', metric, compared],
     queryFn: async ({ signal }) => {
       const found = await ask<string[]>('labels', { 'match[]': selector, clusters: compared.clusters }, { signal });
-      const names = found.data.filter((label) => label !== '__name__').slice(0, LABELS_MAX);
-      const counts = await Promise.all(
-        names.map(async (name) => {
-          const values = await countBy(name, selector, compared, signal);
-          const isKnown = values.some((one) => one.before !== undefined);
-          const now = values.filter((one) => one.value > 0).length;
-          return { name, value: now, now, before: isKnown ? values.filter((one) => one.before).length : undefined };
-        }),
-      );
+      const names = found.data.filter((label) => label !== '__name__');
+      const countValues = async (name: string) => {
+        const groups = await countBy(name, selector, compared, signal);
+        // The series that lack the label make a group too.
+        const values = groups.filter((one) => one.name !== '');
+        const now = values.filter((one) => one.value > 0).length;
+        return { name, value: now, now, before: groups.some((one) => one.before !== undefined) ? values.filter((one) => one.before).length : undefined };
+      };
+      const all = [];
+      for (let at = 0; at < names.length; at += LABELS_AT_ONCE) all.push(...(await Promise.all(names.slice(at, at + LABELS_AT_ONCE).map(countValues))));
+      // The list of names also has those of series that ended long ago.
+      const counts = all.filter((one) => one.now > 0 || one.before);
       counts.sort((a, b) => b.value - a.value);
       return { data: counts, warnings: found.warnings };
     },
@@ -188,6 +199,7 @@ function Labels(props: { metric: string; compared: Compared; onChoose: (name: st
   return (
     <Card
       title={`Labels of ${metric}`}
+      isSubject={isSubject && !labels.isPending}
       aside={
         <Close onClose={onClose}>
           <Link to={`/query?${series}`}>Its series over a day</Link>
@@ -224,7 +236,7 @@ function Values({ metric, label, compared, onClose }: { metric: string; label: s
   });
   const series = (value: string) => inspect(`__name__=${quoted(metric)}, ${labelName(label)}=${quoted(value)}`);
   return (
-    <Card title={`Values of ${label}`} aside={<Close onClose={onClose} />}>
+    <Card title={`Values of ${label}`} aside={<Close onClose={onClose} />} isSubject={!values.isPending}>
       <Answered of={values}>
         {(counts) => (
           <>

@@ -1,8 +1,9 @@
 // The cluster, live: members by zone, and each shard with its leader, term and lag.
 
 import { Switch, TextInput } from '@mantine/core';
-import { type ReactNode, useRef, useState } from 'react';
+import { type ReactNode, useRef } from 'react';
 
+import { useAddressField } from '../address';
 import { type Cluster, type IngesterHealth, type Member, type Replica, type Shard, useApi } from '../api';
 import { bytes, count, releaseOrder, seconds, time } from '../format';
 import { Answered, Bar, Card, type Column, DataTable, Empty, Notice, Page, Pill, Stats } from '../parts';
@@ -38,6 +39,8 @@ function silentOf(told: Cluster): Set<number> {
   const ingesters = told.members.filter((member) => member.role === 'ingester' && member.live);
   return new Set(ingesters.map((member) => member.node).filter((node) => !answered.has(node)));
 }
+
+const countOrUnknown = (value: number | undefined) => (value === undefined ? 'unknown' : count(value));
 
 function lagOf(replica: Replica, replicas: Replica[]): number | null {
   if (replica.appliedIndex === undefined) return null;
@@ -147,7 +150,7 @@ function Overview({ told }: { told: Cluster }) {
         of={[
           ['Members live', of(live, told.members.length)],
           ['Shards with a leader', of(led, told.shards.length)],
-          ['Series in heads', count(series)],
+          ['Series in heads', led < told.shards.length ? 'unknown' : count(series)],
           ['Control leader', control ? <>{control.name} <small>term {control.term}</small></> : <span style={{ color: 'var(--bad)' }}>none</span>],
           ['Control state', <>version {count(told.version)}</>],
           ['Cluster level', <>{told.level} {told.nextLevel && <small>{told.nextLevel}</small>}</>],
@@ -257,8 +260,9 @@ function Replicas({ of }: { of: Replica[] }) {
 function Shards({ told }: { told: Cluster }) {
   const { shards } = told;
   const isUnderReplicated = (shard: Shard) => told.lacksRedundancy === true && shard.replicas.length < REPLICAS_MIN;
-  const [text, setText] = useState('');
-  const [onlyBad, setOnlyBad] = useState(false);
+  const [text, setText] = useAddressField('search');
+  const [problems, setProblems] = useAddressField('problems');
+  const onlyBad = problems !== '';
   if (shards.length === 0) {
     return (
       <Card title="Shards">
@@ -288,8 +292,8 @@ function Shards({ told }: { told: Cluster }) {
         </>
       ),
     },
-    { title: 'Series', isNumber: true, cell: (shard) => count(leaderOf(shard.replicas)?.series ?? 0), sort: (shard) => leaderOf(shard.replicas)?.series ?? 0 },
-    { title: 'Samples', isNumber: true, cell: (shard) => count(leaderOf(shard.replicas)?.samples ?? 0), sort: (shard) => leaderOf(shard.replicas)?.samples ?? 0 },
+    { title: 'Series', isNumber: true, cell: (shard) => countOrUnknown(leaderOf(shard.replicas)?.series), sort: (shard) => leaderOf(shard.replicas)?.series ?? 0 },
+    { title: 'Samples', isNumber: true, cell: (shard) => countOrUnknown(leaderOf(shard.replicas)?.samples), sort: (shard) => leaderOf(shard.replicas)?.samples ?? 0 },
     { title: 'Blocks', isNumber: true, cell: (shard) => count(shard.blocks), sort: (shard) => shard.blocks },
     { title: 'In blocks', isNumber: true, cell: (shard) => bytes(shard.blockBytes), sort: (shard) => shard.blockBytes },
     {
@@ -314,7 +318,7 @@ function Shards({ told }: { told: Cluster }) {
       {shards.length > 1 && (
         <div className="toolbar" style={{ marginBottom: '0.6rem' }}>
           <TextInput label="Filter" placeholder="number of a shard, or name of an ingester" value={text} onChange={(e) => setText(e.currentTarget.value.trim())} w={300} />
-          <Switch label="Only with problems" checked={onlyBad} onChange={(e) => setOnlyBad(e.currentTarget.checked)} style={{ paddingBottom: 8 }} />
+          <Switch label="Only with problems" checked={onlyBad} onChange={(e) => setProblems(e.currentTarget.checked ? '1' : '')} style={{ paddingBottom: 8 }} />
         </div>
       )}
       {rows.length === 0 ? <Empty title={onlyBad ? 'All shards are sound' : 'No shard matches'} /> : <DataTable label="Shards" rows={rows} columns={columns} id={(shard) => String(shard.shard)} />}

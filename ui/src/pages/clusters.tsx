@@ -2,6 +2,7 @@
 
 import { Link } from 'react-router';
 
+import { useApi } from '../api';
 import { type KnownCluster, useClusters } from '../clusters/known';
 import { duration, releaseOrder, seconds, time } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, Notice, Page, Pill } from '../parts';
@@ -46,7 +47,7 @@ const COLUMNS: Column<KnownCluster>[] = [
   { title: 'Last seen', isNumber: true, cell: seen, sort: ({ silentMs }) => silentMs ?? 0 },
   {
     title: 'Oldest sample',
-    cell: ({ startMs }) => (startMs ? <span className="nowrap">{time(startMs)}</span> : 'not known yet'),
+    cell: ({ startMs }) => (startMs ? <span className="nowrap">{time(startMs)}</span> : 'not reported'),
     sort: ({ startMs }) => startMs ?? 0,
   },
   { title: 'Release', cell: ({ release }) => release ?? '', sort: ({ release }) => releaseOrder(release ?? '') },
@@ -56,7 +57,9 @@ const BY: Column<KnownCluster> = { title: 'Via', cell: ({ by }) => by && `querie
 
 export default function ClustersPage() {
   const { known, stores } = useClusters();
-  const { all, areMany } = known;
+  const { areMany } = known;
+  const release = useApi<{ nornVersion: string }>('status/buildinfo').data?.data.nornVersion ?? '';
+  const all = known.all.map((cluster) => (cluster.isOwn ? { ...cluster, release } : cluster));
   const away = all.filter((cluster) => cluster.fault);
   const columns = all.some((cluster) => cluster.by) ? [NAME, BY, ...COLUMNS] : [NAME, ...COLUMNS];
   return (
@@ -67,8 +70,9 @@ export default function ClustersPage() {
             <>
               {away.length > 0 && (
                 <Notice tone="bad" title={`${away.map(({ name }) => name).join(', ')} ${away.length === 1 ? 'does' : 'do'} not answer`} isUrgent>
-                  Results on this web page come from the others, with a warning. Other programs get an error for queries that need it, unless
-                  they ask with partial_response=true.
+                  {away.length === all.length
+                    ? 'No cluster answers, so queries have no results.'
+                    : 'Results on this web page come from the others, with a warning. Other programs get an error for queries that need it, unless they ask with partial_response=true.'}
                 </Notice>
               )}
               <Card title="All clusters" aside={`${all.length - away.length} of ${all.length} answer`}>

@@ -3,12 +3,17 @@
 import { Button } from '@mantine/core';
 import { useState } from 'react';
 
+import { AlarmNotices } from '../alarms';
 import { useApi } from '../api';
-import { Answered, Card, Empty, Page, Yaml } from '../parts';
+import { time } from '../format';
+import { Answered, Card, Empty, Notice, Page, Yaml } from '../parts';
 import { copy } from '../query/export';
 
+const EVERY_MS = 10_000;
+
 export default function ConfigPage() {
-  const config = useApi<{ yaml: string }>('status/config');
+  const config = useApi<{ yaml: string; notApplied?: { key: string; message: string }[] }>('status/config', {}, EVERY_MS);
+  const runtime = useApi<{ reloadConfigSuccess: boolean; lastConfigTime: string }>('status/runtimeinfo', {}, EVERY_MS).data?.data;
   const [said, setSaid] = useState('');
   const text = config.data?.data.yaml;
   const copying = text && (
@@ -21,6 +26,19 @@ export default function ConfigPage() {
   );
   return (
     <Page title="Configuration" aside={copying}>
+      {runtime?.reloadConfigSuccess === false && (
+        <>
+          <Notice tone="bad" title="The last reload failed">
+            The configuration below is that of {time(Date.parse(runtime.lastConfigTime))}, and still in force. The log has the cause.
+          </Notice>
+          <AlarmNotices names={['NornConfigurationRejected']} />
+        </>
+      )}
+      {config.data?.data.notApplied?.map(({ key, message }) => (
+        <Notice key={key + message} tone="warn" title={`${key} is not in force`}>
+          {message}
+        </Notice>
+      ))}
       <Card>
         <Answered of={config}>
           {({ yaml }) =>

@@ -1,10 +1,11 @@
 // What was discovered, with the labels before relabeling and what relabeling made of them.
 
-import { Button, TextInput } from '@mantine/core';
-import { useState } from 'react';
+import { Button } from '@mantine/core';
 
+import { useAddressField } from '../address';
 import { type Labels, type Targets, useApi } from '../api';
-import { useClusters, useOwnAmongMany } from '../clusters/known';
+import { useClusters, useOwnAmongMany, useOwnLabels } from '../clusters/known';
+import { FilterField, FilterSelect, isChosen, useFilter } from '../filter';
 import { count, plural } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill } from '../parts';
 import { EmptyJobs, listEmptyJobs, MONITOR_KINDS, RejectedResources } from '../resources';
@@ -68,7 +69,7 @@ function Steps({ of }: { of: Found }) {
                       .join(', ')}
                   </span>
                   <div>
-                    {!keep && <Pill tone="warn">dropped here</Pill>}
+                    {!keep && (steps[at - 1]?.keep === false ? 'not reached' : <Pill tone="warn">dropped here</Pill>)}
                     {keep && set.length + gone.length === 0 && 'changes nothing'}
                     {keep && <LabelList labels={Object.fromEntries(set)} />}
                     {keep && gone.length > 0 && `without ${gone.join(', ')}`}
@@ -93,10 +94,13 @@ function countUnloaded({ droppedTargets, droppedTargetCounts }: Targets): Map<st
 }
 
 export default function DiscoveryPage() {
-  const [text, setText] = useState('');
+  const [text, setText] = useAddressField('search');
+  const [state, setState] = useAddressField('state');
+  const filter = useFilter(text);
+  const ownLabels = useOwnLabels();
   const own = useOwnAmongMany();
   const { areMany } = useClusters().known;
-  const [job, setJob] = useState('');
+  const [job, setJob] = useAddressField('pool');
   const targets = useApi<Targets>('targets', job ? { scrapePool: job } : { dropped_limit: String(DROPPED_LIMIT) }, EVERY_MS);
   return (
     <Page title="Service discovery">
@@ -117,19 +121,23 @@ export default function DiscoveryPage() {
           const empty = listEmptyJobs(told.droppedTargetCounts, told.activeTargets);
           if (all.length === 0 && empty.length > 0) return <EmptyJobs jobs={empty} />;
           if (all.length === 0) return <Empty title="Nothing was discovered">Name targets under scrape_configs in the configuration file.</Empty>;
-          const found = all.filter((one) => JSON.stringify([one.discovered, one.labels]).toLowerCase().includes(text.toLowerCase()));
+          const found = all.filter((one) => isChosen(one.labels ? 'active' : 'dropped', state) && [one.discovered, one.labels].some((labels) => labels && filter.matches({ ...(!one.isRemote && ownLabels), ...one.discovered, ...labels }, one.pool)));
           const unloaded = job ? new Map<string, number>() : countUnloaded(told);
           const pools = [...new Set([...found.map((one) => one.pool), ...unloaded.keys()])].sort();
           return (
             <>
-              <TextInput label="Filter" placeholder="part of a label or value" value={text} onChange={(e) => setText(e.currentTarget.value)} maw={420} />
+              <div className="toolbar">
+                <FilterField value={text} onChange={setText} filter={filter} example='env="staging", or a part of a label' />
+                <FilterSelect label="State" choices={['active', 'dropped']} value={state} onChange={setState} />
+              </div>
               {areMany && <p className="aside">Other clusters list their dropped targets and their steps of relabeling on their own pages.</p>}
               {pools.length === 0 && <Empty title="Nothing matches the filter" />}
               {pools.map((pool) => {
                 const rows = found.filter((one) => one.pool === pool);
-                const dropped = rows.filter((one) => one.labels === null).length;
+                const scraped = told.activeTargets.filter((one) => one.scrapePool === pool).length;
+                const dropped = told.droppedTargetCounts[pool] ?? 0;
                 return (
-                  <Card key={pool} title={pool} aside={`${plural(rows.length - dropped, 'target')} scraped${areMany && dropped === 0 ? '' : `, ${dropped} dropped`}`}>
+                  <Card key={pool} title={pool} aside={`${plural(scraped, 'target')} scraped, ${count(dropped)} dropped${text || state ? `; ${count(rows.length)} shown` : ''}`}>
                     {rows.length > 0 && <DataTable key={`${job} ${found.length > ROWS}`} label={`Discovered for ${pool}`} rows={rows} {...(found.length > ROWS && { rowsAtFirst: Math.ceil((ROWS * rows.length) / found.length) })} columns={COLUMNS} id={(_, at) => String(at)} isWide />}
                     {unloaded.has(pool) && (
                       <div className="actions">
@@ -142,7 +150,7 @@ export default function DiscoveryPage() {
                   </Card>
                 );
               })}
-              <EmptyJobs jobs={empty.filter(([name]) => name.toLowerCase().includes(text.toLowerCase()))} />
+              <EmptyJobs jobs={empty.filter(([name]) => filter.matches({ job: name }))} />
             </>
           );
         }}

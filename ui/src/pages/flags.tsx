@@ -1,21 +1,21 @@
 // The command line flags of this process with their values.
 
-import { TextInput } from '@mantine/core';
-import { useState } from 'react';
-
+import { useAddressField } from '../address';
 import { useApi } from '../api';
+import { FilterField, useFilter } from '../filter';
 import { Answered, Card, DataTable, Empty, Page } from '../parts';
 
 export default function FlagsPage() {
-  const [text, setText] = useState('');
+  const [text, setText] = useAddressField('search');
+  const filter = useFilter(text);
   const flags = useApi<Record<string, string>>('status/flags');
   return (
     <Page title="Flags">
-      <TextInput label="Filter" placeholder="part of a name or value" value={text} onChange={(e) => setText(e.currentTarget.value)} maw={420} />
+      <FilterField value={text} onChange={setText} filter={filter} example="part of a name or value" />
       <Card>
         <Answered of={flags}>
           {(all) => {
-            const rows = Object.entries(all).filter((entry) => entry.join('=').toLowerCase().includes(text.toLowerCase()));
+            const rows = Object.entries(all).filter(([name, value]) => filter.matches({ [name]: value, [`--${name}`]: value }));
             if (rows.length === 0) return <Empty title="No flag matches" />;
             return (
               <DataTable

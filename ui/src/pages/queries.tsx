@@ -1,25 +1,25 @@
 // The queries that run or wait at this querier, how to stop or block one, and what the last ones cost.
 
 import { Button } from '@mantine/core';
-import { useMutation, useQueryClient } from '@tanstack/react-query';
 import { type ReactNode, useState } from 'react';
 import { Link } from 'react-router';
 
+import { ActionButton } from '../action';
 import { type ActiveQuery, ask, type AskedQuery, type QueryCost, useApi } from '../api';
 import { ago, bytes, count, duration, seconds } from '../format';
-import { Answered, Card, type Column, DataTable, Empty, Fault, Long, Page, Pill, Stats } from '../parts';
-import { BlockedQueries, BlockForm, type BlockTarget, useBlocks } from './blocked';
+import { Answered, Card, type Column, DataTable, Empty, Long, Page, Pill, Stats } from '../parts';
+import { BlockedQueries, BlockForm, type BlockTarget, mayBeCut, useBlocks } from './blocked';
 
 const EVERY_MS = 1000;
 const COSTS_EVERY_MS = 10_000;
 
+async function cancel({ id, query }: ActiveQuery) {
+  await ask(`status/active_queries/${id}/cancel`, {}, { method: 'POST' });
+  return <Long text={`Cancelled ${query}`} />;
+}
+
 export default function QueriesPage() {
-  const client = useQueryClient();
   const active = useApi<ActiveQuery[]>('status/active_queries', {}, EVERY_MS);
-  const cancel = useMutation({
-    mutationFn: (id: number) => ask(`status/active_queries/${id}/cancel`, {}, { method: 'POST' }),
-    onSettled: () => client.invalidateQueries({ queryKey: ['status/active_queries'] }),
-  });
   const blocked = useBlocks();
   const [toBlock, setToBlock] = useState<BlockTarget | null>(null);
   const blockButton = ({ origin }: AskedQuery, target: BlockTarget) =>
@@ -35,9 +35,9 @@ export default function QueriesPage() {
       title: 'Actions',
       cell: (query) => (
         <>
-          <Button size="compact-sm" variant="default" onClick={() => cancel.mutate(query.id)} aria-label={`Cancel query ${query.id}`}>
+          <ActionButton act={() => cancel(query)} failure="The query was not cancelled" changes="status/active_queries" aria-label={`Cancel query ${query.id}`}>
             Cancel
-          </Button>{' '}
+          </ActionButton>{' '}
           {blockButton(query, { query: query.query })}
         </>
       ),
@@ -45,8 +45,6 @@ export default function QueriesPage() {
   ];
   return (
     <Page title="Query activity" aside={<span className="aside">of this querier</span>}>
-      {cancel.error && <Fault error={cancel.error} title="The query was not cancelled" />}
-      <div role="status" aria-live="polite" className="visually-hidden">{cancel.isSuccess ? 'The query was cancelled.' : ''}</div>
       {blocked && toBlock !== null && <BlockForm key={JSON.stringify(toBlock)} target={toBlock} isChangeable={blocked.changeable} hasState={blocked.hasState} onClose={() => setToBlock(null)} />}
       <Answered of={active}>
         {(queries) => (
@@ -101,7 +99,12 @@ function Costs({ by, action }: { by: 'origin' | 'query'; action: ((cost: QueryCo
   const isByOrigin = by === 'origin';
   const query: Column<QueryCost> = {
     title: isByOrigin ? 'Slowest query' : 'Query',
-    cell: (cost) => <Link className="mono" to={explainLink(cost)}>{cost.query}</Link>,
+    cell: (cost) =>
+      mayBeCut(cost.query) ? (
+        <span className="mono"><Long text={`${cost.query} (the server keeps only this beginning)`} /></span>
+      ) : (
+        <Link className="mono" to={explainLink(cost)}>{cost.query}</Link>
+      ),
   };
   const from: Column<QueryCost> = { title: isByOrigin ? 'From' : 'Slowest from', cell: (cost) => describeOrigin(cost, isByOrigin ? cost.users : undefined) };
   const columns: Column<QueryCost>[] = [

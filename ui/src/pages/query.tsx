@@ -4,6 +4,7 @@ import { Button } from '@mantine/core';
 import { type ChangeEvent, useMemo, useRef, useState } from 'react';
 import { useSearchParams } from 'react-router';
 
+import { chooseClusters, readClusters } from '../clusters/choice';
 import { standpoint, STANDPOINT_PARAMETERS } from '../clusters/standpoint';
 import { Page } from '../parts';
 import { copy, save } from '../query/export';
@@ -16,7 +17,7 @@ export default function QueryPage() {
   const [params, setParams] = useSearchParams();
   const cells = useMemo(() => readCells(params), [params]);
   const [shownMs] = useState(() => new Map<number, number | null>());
-  const set = (next: Cell[]) => setParams([...writeCells(next), ...Object.entries(standpoint())]);
+  const set = (next: Cell[], view = Object.entries(standpoint())) => setParams([...writeCells(next), ...view]);
   const change = (at: number, part: Partial<Cell>) => set(current().map((old, index) => (index === at ? { ...old, ...part } : old)));
   const actions = (at: number) => (
     <>
@@ -55,13 +56,18 @@ function current(): Cell[] {
   return readCells(new URLSearchParams(location.search));
 }
 
+/** Returns those of the parameters that choose what queries read. */
+function pickView(params: URLSearchParams): [string, string][] {
+  return [...params].filter(([name]) => name === 'clusters' || STANDPOINT_PARAMETERS.includes(name));
+}
+
 function raised(cells: Cell[], at: number): Cell[] {
   const [cell, before] = [cells[at]!, cells[at - 1]!];
   return [...cells.slice(0, at - 1), cell, before, ...cells.slice(at + 1)];
 }
 
 /** Adds to the page, and hands it on: as a link or as a file, both with times that stay. */
-function Notebook({ shownMs, onChange }: { shownMs: ReadonlyMap<number, number | null>; onChange: (cells: Cell[]) => void }) {
+function Notebook({ shownMs, onChange }: { shownMs: ReadonlyMap<number, number | null>; onChange: (cells: Cell[], view?: [string, string][]) => void }) {
   const [said, setSaid] = useState('');
   const file = useRef<HTMLInputElement>(null);
   const share = () => {
@@ -76,9 +82,14 @@ function Notebook({ shownMs, onChange }: { shownMs: ReadonlyMap<number, number |
   };
   const open = async (event: ChangeEvent<HTMLInputElement>) => {
     const chosen = event.currentTarget.files?.[0];
-    const found = chosen ? fromMarkdown(await chosen.text()) : [];
-    if (found.length > 0) onChange(found);
-    setSaid(chosen && found.length === 0 ? `${chosen.name} is empty` : '');
+    if (!chosen) return;
+    const { cells, view } = fromMarkdown(await chosen.text());
+    // Otherwise the browser would not report the same file again.
+    file.current!.value = '';
+    setSaid(cells.length === 0 ? `${chosen.name} is empty` : '');
+    if (cells.length === 0) return;
+    onChange(cells, pickView(view));
+    chooseClusters(readClusters(view));
   };
   return (
     <div className="actions">
@@ -92,7 +103,7 @@ function Notebook({ shownMs, onChange }: { shownMs: ReadonlyMap<number, number |
       <Button variant="default" onClick={share}>
         Copy link
       </Button>
-      <Button variant="default" onClick={() => save('notebook.md', 'text/markdown', toMarkdown(fixed(current(), shownMs)))}>
+      <Button variant="default" onClick={() => save('notebook.md', 'text/markdown', toMarkdown(fixed(current(), shownMs), pickView(new URLSearchParams(location.search))))}>
         Save notebook
       </Button>
       <Button variant="default" onClick={() => file.current?.click()}>

@@ -1,24 +1,25 @@
 // Rule groups and how their last evaluation went.
 
-import { NativeSelect, TextInput } from '@mantine/core';
 import { Link } from 'react-router';
 
 import { useAddressField } from '../address';
+import { historyLink } from '../alertmanager/history';
 import { ruleLink } from '../alertmanager/source';
 import { FailedNotifications } from '../alertmanager/trouble';
 import { type Rule, type RuleGroup, useApi } from '../api';
 import { useClusters } from '../clusters/known';
+import { FilterField, FilterSelect, isChosen, useFilter } from '../filter';
 import { ago, count, duration, plural, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, Notice, Page, Pill } from '../parts';
 import { RejectedResources } from '../resources';
 import { BackfillNotices, type IncompleteRules, indexIncompleteRules } from '../rules/backfill';
 import { findHealth, HEALTHS, Problems, rankRules, State } from '../rules/health';
-import { countClusters, joinNamesakes, NamesakeTable } from '../rules/namesakes';
+import { countClusters, joinNamesakes, NamesakeTable, type RuleTest } from '../rules/namesakes';
 import { findSource } from '../rules/source';
 
 const EVERY_MS = 10_000;
 
-const HEALTH_CHOICES = [{ value: '', label: 'all' }, ...HEALTHS.map(({ value, label }) => ({ value, label }))];
+const HEALTH_CHOICES = HEALTHS.map(({ value, label }) => ({ value, label }));
 
 const columns = (group: RuleGroup): Column<Rule>[] => [
   {
@@ -38,7 +39,7 @@ const columns = (group: RuleGroup): Column<Rule>[] => [
     sort: (rule) => rule.name,
   },
   { title: 'Health', cell: (rule) => <Pill tone={findHealth(rule).tone}>{findHealth(rule).label}</Pill>, sort: (rule) => HEALTHS.indexOf(findHealth(rule)) },
-  { title: 'State', cell: (rule) => <State of={rule} /> },
+  { title: 'State', cell: (rule) => rule.state && <><State of={rule} /> <Link to={historyLink(rule.name)}>History</Link></> },
   { title: 'Last evaluation', isNumber: true, cell: (rule) => ago(rule.lastEvaluation) },
   { title: 'Duration', isNumber: true, cell: (rule) => seconds(rule.evaluationTime), sort: (rule) => rule.evaluationTime },
 ];
@@ -52,9 +53,9 @@ function GroupSource({ group }: { group: RuleGroup }) {
   );
 }
 
-function GroupCard({ group, incomplete, isMeant }: { group: RuleGroup; incomplete: IncompleteRules; isMeant: (rule: Rule) => boolean }) {
+function GroupCard({ group, incomplete, isMeant }: { group: RuleGroup; incomplete: IncompleteRules; isMeant: RuleTest }) {
   const { areMany } = useClusters().known;
-  const rows = group.rules.filter(isMeant).toSorted((a, b) => rankRules([a]) - rankRules([b]));
+  const rows = group.rules.filter((rule) => isMeant(rule, group)).toSorted((a, b) => rankRules([a]) - rankRules([b]));
   return (
     <Card
       title={areMany && group.cluster ? `${group.name} in ${group.cluster.name}` : group.name}
@@ -70,7 +71,7 @@ function GroupCard({ group, incomplete, isMeant }: { group: RuleGroup; incomplet
   );
 }
 
-function NamesakeCard({ groups, incomplete, isMeant }: { groups: RuleGroup[]; incomplete: IncompleteRules; isMeant: (rule: Rule) => boolean }) {
+function NamesakeCard({ groups, incomplete, isMeant }: { groups: RuleGroup[]; incomplete: IncompleteRules; isMeant: RuleTest }) {
   return (
     <Card title={`${groups[0]!.name} in ${plural(countClusters(groups), 'cluster')}`}>
       {groups.filter((group) => group.missingResults ?? group.lateInput).map((group) => (
@@ -85,7 +86,8 @@ function NamesakeCard({ groups, incomplete, isMeant }: { groups: RuleGroup[]; in
 }
 
 export default function RulesPage() {
-  const [text, setText] = useAddressField('filter');
+  const [text, setText] = useAddressField('filter', 'search');
+  const filter = useFilter(text);
   const [health, setHealth] = useAddressField('health');
   const [cluster, setCluster] = useAddressField('cluster');
   const { areMany } = useClusters().known;
@@ -99,23 +101,27 @@ export default function RulesPage() {
           if (groups.length === 0) {
             return <Empty title="There are no rules">Rulers evaluate the rules of rule_files, of PrometheusRule resources, and of the ruler API.</Empty>;
           }
-          const isMeant = (rule: Rule) => `${rule.name} ${rule.query}`.toLowerCase().includes(text.toLowerCase()) && (health === '' || findHealth(rule).value === health);
+          const isMeant: RuleTest = (rule, group) => {
+            const labels = { ...group.cluster?.labels, ...rule.labels, [rule.type === 'alerting' ? 'alertname' : '__name__']: rule.name };
+            // A part of an expression may look like a matcher.
+            return (filter.matches(labels, rule.query, group.name, ...Object.values(rule.annotations ?? {})) || rule.query.includes(text)) && isChosen(findHealth(rule).value, health);
+          };
           const all = groups.flatMap((group) => group.rules);
           const failing = all.filter((rule) => rule.health === 'err').length;
           const blind = all.filter((rule) => findHealth(rule).value === 'blind').length;
-          const clusters = [...new Set([...groups.map((group) => group.cluster?.name ?? ''), cluster])].filter(Boolean).toSorted();
+          const clusters = [...new Set(groups.map((group) => group.cluster?.name ?? ''))].filter(Boolean).toSorted();
           const ofCluster = groups.filter((group) => cluster === '' || group.cluster?.name === cluster);
           const incomplete = indexIncompleteRules(ofCluster);
-          const cards = joinNamesakes(ofCluster).map((named) => ({ named, meant: named.flatMap((group) => group.rules.filter(isMeant)) }));
+          const cards = joinNamesakes(ofCluster).map((named) => ({ named, meant: named.flatMap((group) => group.rules.filter((rule) => isMeant(rule, group))) }));
           const found = cards.filter(({ meant }) => meant.length > 0).toSorted((a, b) => rankRules(a.meant) - rankRules(b.meant));
           return (
             <>
               {failing > 0 && <Notice tone="bad">{`${count(failing)} of ${plural(all.length, 'rule')} ${failing === 1 ? 'is' : 'are'} failing.`}</Notice>}
               {blind > 0 && <Notice tone="warn">{`${count(blind)} of ${plural(all.length, 'rule')} ${blind === 1 ? 'is' : 'are'} blind: a metric has no series, or the last evaluation had a warning.`}</Notice>}
               <div className="toolbar">
-                <TextInput label="Filter" placeholder="part of a name or expression" value={text} onChange={(e) => setText(e.currentTarget.value)} className="grow" maw={420} />
-                <NativeSelect label="Health" data={HEALTH_CHOICES} value={health} onChange={(e) => setHealth(e.currentTarget.value)} />
-                {(areMany || cluster) && <NativeSelect label="Cluster" data={[{ value: '', label: 'all' }, ...clusters]} value={cluster} onChange={(e) => setCluster(e.currentTarget.value)} />}
+                <FilterField value={text} onChange={setText} filter={filter} example='severity="page", or a part of a name, group or expression' />
+                <FilterSelect label="Health" choices={HEALTH_CHOICES} value={health} onChange={setHealth} />
+                {(areMany || cluster) && <FilterSelect label="Cluster" choices={clusters} value={cluster} onChange={setCluster} />}
               </div>
               {found.length === 0 && <Empty title="No rule matches" />}
               {found.map(({ named }) => {

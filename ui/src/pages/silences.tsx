@@ -1,27 +1,28 @@
 // Silences: active, pending and expired ones; created, edited and expired here.
 
 import { Button } from '@mantine/core';
-import { useMutation, useQueryClient } from '@tanstack/react-query';
+import { Fragment } from 'react';
 import { useSearchParams } from 'react-router';
 
-import { askV2, isAcknowledgement, isMissing, matcherText, type Silence, useV2 } from '../alertmanager/api';
-import { SilenceForm } from '../alertmanager/form';
+import { ActionButton } from '../action';
+import { useAddressField } from '../address';
+import { askV2, isAcknowledgement, isMissing, saveSilence, type Silence, useV2 } from '../alertmanager/api';
+import { copySilence, newSilence, SilenceForm } from '../alertmanager/form';
 import { FailedNotifications } from '../alertmanager/trouble';
 import { type RuleGroup, useApi } from '../api';
 import { LinksThere, otherClusters } from '../clusters/elsewhere';
 import { useClusters, useOwnAmongMany } from '../clusters/known';
-import { duration, plural, time } from '../format';
+import { FilterField, useFilter } from '../filter';
+import { count, duration, plural, time } from '../format';
+import { matchersText, matcherText } from '../matchers';
 import { Card, type Column, DataTable, Empty, Fault, Loading, More, Notice, Page, Pill } from '../parts';
 
 export default function SilencesPage() {
   const [params, setParams] = useSearchParams();
   const silences = useV2<Silence[]>('silences');
   const { areMany } = useClusters().known;
-  const client = useQueryClient();
-  const end = useMutation({
-    mutationFn: (id: string) => askV2(`silence/${id}`, { method: 'DELETE' }),
-    onSettled: () => client.invalidateQueries({ queryKey: ['v2'] }),
-  });
+  const [text, setText] = useAddressField('search');
+  const search = useFilter(text);
   const { data, error } = silences;
   if (isMissing(error)) {
     return (
@@ -31,18 +32,25 @@ export default function SilencesPage() {
       </Page>
     );
   }
-  const [filter, editedId] = [params.get('filter'), params.get('edit')];
-  const edited = data?.find((silence) => silence.id === editedId);
-  const close = () => setParams({});
-  const columns = [...COLUMNS, actions((id) => setParams({ edit: id }), (id) => end.mutate(id))];
-  const of = (state: Silence['status']['state']) => (data ?? []).filter((silence) => silence.status.state === state);
+  const [filter, id] = [params.get('filter'), params.get('id')];
+  const named = (parameter: string) => data?.find((silence) => silence.id === params.get(parameter));
+  const [edited, copied] = [named('edit'), named('recreate')];
+  const missing = data && ['id', 'edit', 'recreate'].find((parameter) => params.has(parameter) && !named(parameter));
+  const open = (form: Record<string, string> = {}) => setParams({ ...(text && { search: text }), ...form });
+  const columns = [...COLUMNS, actions(open)];
+  const isMeant = (silence: Silence) => {
+    const labels = Object.fromEntries(silence.matchers.filter(({ isEqual }) => isEqual).map(({ name, value }) => [name, value]));
+    return id ? silence.id === id : search.matches(labels, matchersText(silence.matchers), silence.comment, silence.createdBy, silence.id);
+  };
+  const of = (state: Silence['status']['state']) => (data ?? []).filter((silence) => silence.status.state === state && isMeant(silence));
   const [current, over] = [[...of('active'), ...of('pending')], of('expired')];
+  const listExpired = () => <DataTable label="Expired silences" rows={over} columns={columns} id={(silence) => silence.id} />;
   return (
     <Page
       title="Silences"
       aside={
-        filter === null && !edited ? (
-          <Button size="compact-md" onClick={() => setParams({ filter: '' })}>
+        filter === null && !edited && !copied ? (
+          <Button size="compact-md" onClick={() => open({ filter: '' })}>
             New silence
           </Button>
         ) : null
@@ -50,21 +58,31 @@ export default function SilencesPage() {
     >
       <FailedNotifications />
       {areMany && <OtherSilences />}
-      {(filter !== null || edited) && <SilenceForm key={edited?.id ?? filter} filter={filter ?? ''} edited={edited} onDone={close} />}
+      {filter !== null && <SilenceForm key={filter} first={newSilence(filter, params.get('comment') ?? '')} onDone={open} />}
+      {edited && <SilenceForm key={edited.id} edited={edited} onDone={open} />}
+      {copied && <SilenceForm key={copied.id} first={copySilence(copied)} onDone={open} />}
+      {missing && <Notice tone="warn">There is no silence {params.get(missing)} here. It may have expired long ago.</Notice>}
       {error ? <Fault error={error} /> : null}
-      {end.error ? <Fault error={end.error} title="The silence was not expired" /> : null}
       {!data && !error && <Loading />}
-      {data && current.length === 0 && <Empty title="No silence">No silence is active or planned.</Empty>}
+      {data && data.length > 0 && (
+        <div className="toolbar">
+          {id ? (
+            <Button variant="default" onClick={() => open()}>
+              Only one of {count(data.length)} ×
+            </Button>
+          ) : (
+            <FilterField value={text} onChange={setText} filter={search} example='instance="db1", or any text' />
+          )}
+        </div>
+      )}
+      {data && !id && current.length === 0 && <Empty title="No silence">No silence{text && ' that matches the filter'} is active or planned.</Empty>}
       {current.length > 0 && (
-        <Card title="Active and pending">
+        <Card title="Active and pending" isSubject={id !== null}>
           <DataTable label="Active and pending silences" rows={current} columns={columns} id={(silence) => silence.id} />
         </Card>
       )}
-      {over.length > 0 && (
-        <More title={plural(over.length, 'expired silence')}>
-          {() => <DataTable label="Expired silences" rows={over} columns={COLUMNS} id={(silence) => silence.id} />}
-        </More>
-      )}
+      {over.length > 0 && id && <Card title="1 expired silence" isSubject>{listExpired()}</Card>}
+      {over.length > 0 && !id && <More title={plural(over.length, 'expired silence')}>{listExpired}</More>}
     </Page>
   );
 }
@@ -98,10 +116,11 @@ const COLUMNS: Column<Silence>[] = [
   {
     title: 'Matchers',
     cell: (silence) =>
-      silence.matchers.map((matcher) => (
-        <span className="label" key={matcherText(matcher)}>
-          {matcherText(matcher)}
-        </span>
+      silence.matchers.map((matcher, at) => (
+        <Fragment key={at}>
+          {at > 0 && ', '}
+          <span className="label">{matcherText(matcher)}</span>
+        </Fragment>
       )),
   },
   { title: 'Comment', cell: (silence) => silence.comment, sort: (silence) => silence.comment },
@@ -127,18 +146,38 @@ function timeColumn(title: string, of: (silence: Silence) => string): Column<Sil
   };
 }
 
-function actions(onEdit: (id: string) => void, onEnd: (id: string) => void): Column<Silence> {
+/** The server overwrites the times of a silence that is expired, so only the page that did it can restore them. */
+async function expire({ id, status, ...silence }: Silence) {
+  await askV2(`silence/${id}`, { method: 'DELETE' });
+  const name = `The silence ${matchersText(silence.matchers)}`;
+  const restore = () => saveSilence(silence).then(() => `${name} is restored, and ends at ${time(Date.parse(silence.endsAt))}.`);
+  return (
+    <>
+      {name} has expired.{' '}
+      <ActionButton act={restore} failure="The silence was not restored" changes="v2">
+        Restore
+      </ActionButton>
+    </>
+  );
+}
+
+function actions(open: (form: Record<string, string>) => void): Column<Silence> {
   return {
     title: 'Actions',
-    cell: ({ id, comment }) => (
-      <span style={{ display: 'flex', gap: 6 }}>
-        <Button size="compact-sm" variant="default" onClick={() => onEdit(id)} aria-label={`Edit ${comment}`}>
-          Edit
+    cell: (silence) =>
+      silence.status.state === 'expired' ? (
+        <Button size="compact-sm" variant="default" onClick={() => open({ recreate: silence.id })} aria-label={`Recreate ${silence.comment}`}>
+          Recreate
         </Button>
-        <Button size="compact-sm" variant="default" onClick={() => onEnd(id)} aria-label={`Expire ${comment}`}>
-          Expire
-        </Button>
-      </span>
-    ),
+      ) : (
+        <span style={{ display: 'flex', gap: 6 }}>
+          <Button size="compact-sm" variant="default" onClick={() => open({ edit: silence.id })} aria-label={`Edit ${silence.comment}`}>
+            Edit
+          </Button>
+          <ActionButton act={() => expire(silence)} failure="The silence was not expired" changes="v2" aria-label={`Expire ${silence.comment}`}>
+            Expire
+          </ActionButton>
+        </span>
+      ),
   };
 }

@@ -1,12 +1,12 @@
 // What is scraped: by job, with the last scrape of each target.
 
-import { NativeSelect, TextInput } from '@mantine/core';
-import { useDeferredValue } from 'react';
-import { Link, useSearchParams } from 'react-router';
+import { Link } from 'react-router';
 
+import { useAddressField } from '../address';
 import { type Target, type Targets, useApi } from '../api';
-import { useOwnAmongMany } from '../clusters/known';
-import { ago, quoted, seconds } from '../format';
+import { useOwnAmongMany, useOwnLabels } from '../clusters/known';
+import { FilterField, FilterSelect, isChosen, useFilter } from '../filter';
+import { ago, count, quoted, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill, Yaml } from '../parts';
 import { EmptyJobs, listEmptyJobs, MONITOR_KINDS, RejectedResources } from '../resources';
 
@@ -43,24 +43,23 @@ function tone(target: Target) {
   return target.health === 'up' ? 'good' : target.health === 'down' ? 'bad' : 'warn';
 }
 
+/** Relabeling may give the targets another label `job` than the job's name, as it does for every ServiceMonitor. */
+function upLink(targets: Target[]): string {
+  const expr = [...new Set(targets.map(({ labels }) => `up{job=${quoted(labels.job ?? '')}}`))].join(' or ');
+  return `/query?${new URLSearchParams({ 'g0.expr': expr, 'g0.tab': 'graph' })}`;
+}
+
 function JobConfig({ job }: { job: string }) {
   const config = useApi<{ yaml: string }>('scrape_pools/config', { scrapePool: job });
   return <Answered of={config}>{({ yaml }) => <Yaml of={yaml} label={`Configuration of ${job}`} />}</Answered>;
 }
 
 export default function TargetsPage() {
-  const [params, setParams] = useSearchParams();
-  const [text, state, pool] = [params.get('search') ?? '', params.get('health') ?? '', params.get('pool') ?? ''];
-  const set = (name: string, value: string) =>
-    setParams(
-      (old) => {
-        if (value) old.set(name, value);
-        else old.delete(name);
-        return old;
-      },
-      { replace: true },
-    );
-  const words = useDeferredValue(text.toLowerCase().split(/\s+/).filter(Boolean));
+  const [text, setText] = useAddressField('search');
+  const [state, setState] = useAddressField('health');
+  const [pool, setPool] = useAddressField('pool');
+  const filter = useFilter(text);
+  const ownLabels = useOwnLabels();
   const own = useOwnAmongMany();
   const targets = useApi<Targets>('targets', { state: 'active', discovered_labels: 'false' }, EVERY_MS);
   return (
@@ -76,33 +75,33 @@ export default function TargetsPage() {
             return <Empty title="Nothing is scraped">Name targets under scrape_configs in the file of --config.file, and start Norn again.</Empty>;
           }
           const pools = [...new Set(all.map((target) => target.scrapePool))].sort();
-          const isMeant = (target: Target) => {
-            const described = `${target.scrapeUrl} ${Object.entries(target.labels).map(([n, v]) => `${n}="${v}"`).join(' ')} ${target.lastError}`.toLowerCase();
-            return (!state || target.health === state) && (!pool || target.scrapePool === pool) && words.every((word) => described.includes(word));
-          };
+          const isMeant = (target: Target) =>
+            isChosen(target.health, state) && (!pool || target.scrapePool === pool) && filter.matches({ ...(!target.remote && ownLabels), ...target.labels }, target.scrapeUrl, target.scrapePool, target.lastError);
           const found = all.filter(isMeant);
           return (
             <>
               <div className="toolbar">
-                <TextInput className="grow" label="Filter" placeholder="words of the address, labels or error" value={text} onChange={(e) => set('search', e.currentTarget.value)} />
-                <NativeSelect label="State" value={state} onChange={(e) => set('health', e.currentTarget.value)} data={[{ value: '', label: 'any' }, 'up', 'down', 'unknown']} />
-                <NativeSelect label="Job" value={pool} onChange={(e) => set('pool', e.currentTarget.value)} data={[{ value: '', label: 'all' }, ...pools]} />
+                <FilterField value={text} onChange={setText} filter={filter} example='env="prod", or words of the address, labels or error' />
+                <FilterSelect label="State" choices={['up', 'down', 'unknown']} value={state} onChange={setState} />
+                <FilterSelect label="Job" choices={pools} value={pool} onChange={setPool} />
               </div>
               <div role="status" className="visually-hidden">{found.length} targets shown</div>
               {found.length === 0 && <Empty title="No target matches the filter">There are {all.length} in all.</Empty>}
               {pools.map((name) => {
                 const rows = found.filter((target) => target.scrapePool === name).toSorted((a, b) => Number(b.health === 'down') - Number(a.health === 'down'));
                 if (rows.length === 0) return null;
-                const up = rows.filter((target) => target.health === 'up').length;
+                const ofJob = all.filter((target) => target.scrapePool === name);
+                const up = ofJob.filter((target) => target.health === 'up').length;
                 return (
                   <Card
                     key={name}
                     title={name}
                     aside={
                       <span style={{ display: 'flex', gap: '0.8rem', alignItems: 'center' }}>
-                        <Link to={`/query?${new URLSearchParams({ 'g0.expr': `up{job=${quoted(name)}}`, 'g0.tab': 'graph' })}`}>Graph of up</Link>
-                        <Pill tone={up === rows.length ? 'good' : 'bad'}>
-                          {up} of {rows.length} up
+                        {rows.length < ofJob.length && `${count(rows.length)} shown`}
+                        <Link to={upLink(ofJob)}>Graph of up</Link>
+                        <Pill tone={up === ofJob.length ? 'good' : 'bad'}>
+                          {count(up)} of {count(ofJob.length)} up
                         </Pill>
                       </span>
                     }
@@ -112,7 +111,7 @@ export default function TargetsPage() {
                   </Card>
                 );
               })}
-              {!state && <EmptyJobs jobs={empty.filter(([name]) => (!pool || name === pool) && words.every((word) => name.toLowerCase().includes(word)))} />}
+              {!state && <EmptyJobs jobs={empty.filter(([name]) => (!pool || name === pool) && filter.matches({ job: name }))} />}
             </>
           );
         }}

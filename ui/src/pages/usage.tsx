@@ -1,8 +1,8 @@
 // What each team costs, who reads which metric, and what dropping some would do.
 
 import { NativeSelect } from '@mantine/core';
-import { useState } from 'react';
 
+import { useAddressField } from '../address';
 import { useApi } from '../api';
 import { useOneCluster } from '../clusters/known';
 import { ago, count, plural, time } from '../format';
@@ -59,7 +59,7 @@ const METRIC_COLUMNS: Column<Metric>[] = [
 
 export default function UsagePage() {
   const clusters = useOneCluster();
-  const [within, setWithin] = useState('');
+  const [within, setWithin] = useAddressField('within');
   const usage = useApi<Counted | { enabled: false }>('status/usage', { clusters, within });
   const cut = (proposed: DropEntry[]) => <Cut key={usage.isPlaceholderData ? '' : `${clusters} ${within}`} proposed={proposed} clusters={clusters} within={within} />;
   return (

@@ -8,7 +8,7 @@ import { type KeyboardEvent, type ReactNode, useEffect, useEffectEvent, useRef, 
 
 import { time } from '../format';
 import { useZone } from '../zone';
-import type { Line } from './lines';
+import { type Line, timeAt } from './lines';
 import { type Drawing, HEIGHT, type Moments, Plot, type Pointed } from './plot';
 
 export interface CanvasEvents {
@@ -83,7 +83,7 @@ export function Canvas({ drawing, summary, describe, lifted = null, moments, onS
     event.preventDefault();
   };
   const told = pointed && describe(pointed);
-  const at = pointed && time(drawing.span.startMs + pointed.step * drawing.span.stepMs);
+  const at = pointed && time(timeAt(drawing.span, pointed.step));
   const label = `${summary} Arrow keys move the cursor, Enter finds the cause of a spike. The Table tab has the values.`;
   return (
     <div style={{ position: 'relative' }}>

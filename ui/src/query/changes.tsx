@@ -6,8 +6,9 @@ import { useQuery } from '@tanstack/react-query';
 
 import { ask, type Labels } from '../api';
 import { useClusters } from '../clusters/known';
-import { count, duration, parseDuration, plural, selector, time } from '../format';
+import { count, duration, plural, selector, time } from '../format';
 import { Answered, Bar, type Column, DataTable, LabelList, More } from '../parts';
+import { parseDuration } from '../times';
 import type { Click } from './state';
 import { brief, guessUnit, type Unit } from './units';
 

@@ -1,9 +1,11 @@
 // What time a query covers, and how its graph is drawn.
 
 import { Button, NativeSelect, Switch, TextInput } from '@mantine/core';
-import { useEffect, useState } from 'react';
+import { createContext, useContext, useEffect, useState } from 'react';
 
-import { duration, parseDuration, parseTime, time } from '../format';
+import { duration, time } from '../format';
+import { Notice } from '../parts';
+import { DURATION_FAULT, parseDuration, parseTime } from '../times';
 import { type Display, type PanelState, stepOf } from './state';
 import { isUnit, UNITS } from './units';
 
@@ -25,21 +27,38 @@ interface ControlsProps {
   onChange: (change: Partial<PanelState>) => void;
 }
 
+/** The fields are too narrow for a sentence, so they report what is wrong to the line below them. */
+const ReportFault = createContext<(fault: string | null) => void>(() => {});
+
 export function Controls({ panel, onChange }: ControlsProps) {
+  const [fault, setFault] = useState<string | null>(null);
+  const [wantedMs, stepMs] = [panel.stepMs, stepOf(panel)];
+  return (
+    <ReportFault value={setFault}>
+      <Toolbar panel={panel} onChange={onChange} />
+      {fault && <Notice tone="bad" isUrgent>{fault}</Notice>}
+      {panel.tab !== 'table' && wantedMs !== null && wantedMs !== stepMs && (
+        <p className="aside">
+          A resolution of {duration(wantedMs)} gives too {wantedMs < stepMs ? 'many' : 'few'} points in this range, so {duration(stepMs)} is used.
+        </p>
+      )}
+    </ReportFault>
+  );
+}
+
+function Toolbar({ panel, onChange }: ControlsProps) {
   const isRange = panel.tab !== 'table';
   const shift = (by: number) => {
     const end = (panel.endMs ?? Date.now()) + by * (isRange ? panel.rangeMs / 2 : 300_000);
     onChange({ endMs: end >= Date.now() ? null : Math.round(end / 1000) * 1000 });
   };
   const commitEnd = (text: string) => {
-    const endMs = text === '' ? null : parseTime(text);
-    if (text === '' || endMs !== null) onChange({ endMs });
-    return text === '' || endMs !== null;
+    const endMs = text === '' || text === 'now' ? null : parseTime(text);
+    return typeof endMs === 'string' ? endMs : onChange({ endMs });
   };
   const commitStep = (text: string) => {
     const stepMs = text === '' ? null : parseDuration(text);
-    if (text === '' || stepMs) onChange({ stepMs });
-    return text === '' || stepMs !== null;
+    return text === '' || stepMs ? onChange({ stepMs }) : DURATION_FAULT;
   };
   return (
     <div className="toolbar controls" style={{ marginBottom: '0.75rem' }}>
@@ -66,6 +85,7 @@ export function Controls({ panel, onChange }: ControlsProps) {
         <>
           <NativeSelect aria-label="Display" data={DISPLAYS} value={panel.display} onChange={(e) => onChange({ display: e.currentTarget.value as Display })} />
           <NativeSelect aria-label="Unit" w={panel.unit === null ? 124 : undefined} data={UNIT_CHOICES} value={panel.unit ?? ''} onChange={({ currentTarget: { value } }) => onChange({ unit: isUnit(value) ? value : null })} />
+          {panel.yMin !== null && <Button variant="default" onClick={() => onChange({ yMin: null })}>Axis from {panel.yMin} ×</Button>}
           <Switch label="Exemplars" checked={panel.hasExemplars} onChange={(e) => onChange({ hasExemplars: e.currentTarget.checked })} style={{ alignSelf: 'center' }} />
         </>
       )}
@@ -83,8 +103,7 @@ function Range({ panel, onChange }: ControlsProps) {
   const step = (rangeMs: number | undefined) => rangeMs && onChange({ rangeMs });
   const commit = (text: string) => {
     const rangeMs = parseDuration(text);
-    if (rangeMs) onChange({ rangeMs });
-    return rangeMs !== null;
+    return rangeMs ? onChange({ rangeMs }) : DURATION_FAULT;
   };
   return (
     <Button.Group>
@@ -99,12 +118,20 @@ function Range({ panel, onChange }: ControlsProps) {
   );
 }
 
-/** A text that counts when Enter is pressed or the field is left; what cannot be read is marked. */
-function Field(props: { label: string; value: string; placeholder?: string; width: number; onCommit: (text: string) => boolean }) {
+/** A text that counts when Enter is pressed or the field is left; `onCommit` returns what is wrong with it. */
+function Field(props: { label: string; value: string; placeholder?: string; width: number; onCommit: (text: string) => string | void }) {
   const [text, setText] = useState(props.value);
   const [isBad, setBad] = useState(false);
-  useEffect(() => setText(props.value), [props.value]);
-  const commit = () => text.trim() !== props.value && setBad(!props.onCommit(text.trim()));
+  const report = useContext(ReportFault);
+  const mark = (fault: string | void) => {
+    setBad(Boolean(fault));
+    report(fault ? `${props.label}: ${fault}` : null);
+  };
+  useEffect(() => {
+    setText(props.value);
+    mark();
+  }, [props.value]);
+  const commit = () => text.trim() !== props.value && mark(props.onCommit(text.trim()));
   return (
     <TextInput
       aria-label={props.label}
@@ -112,7 +139,7 @@ function Field(props: { label: string; value: string; placeholder?: string; widt
       placeholder={props.placeholder ?? ''}
       error={isBad}
       style={{ width: props.width, flexShrink: 1, minWidth: 60 }}
-      onChange={(e) => (setText(e.currentTarget.value), setBad(false))}
+      onChange={(e) => (setText(e.currentTarget.value), mark())}
       onBlur={commit}
       onKeyDown={(e) => e.key === 'Enter' && commit()}
     />

@@ -13,6 +13,7 @@ const Editor = lazy(() => editor);
 export interface Given {
   text: string;
   number: number;
+  takesFocus?: boolean;
 }
 
 /** What the plain field leaves to the editor. */

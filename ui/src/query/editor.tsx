@@ -120,7 +120,7 @@ export default function Editor(props: DraftProps & { handover: RefObject<Handove
   }, []);
 
   // Only what was given from outside is put into the editor: what was typed is there, and the page may be a key behind.
-  const { text, number } = props.given;
+  const { text, number, takesFocus } = props.given;
   const shown = useRef(number);
   useLayoutEffect(() => {
     if (shown.current === number) return;
@@ -128,6 +128,7 @@ export default function Editor(props: DraftProps & { handover: RefObject<Handove
     const made = view.current!;
     const changes = { from: 0, to: made.state.doc.length, insert: text };
     made.dispatch({ changes, selection: { anchor: text.length }, annotations: isGiven.of(true), scrollIntoView: true });
+    if (takesFocus) made.focus();
   }, [number]);
 
   return <div ref={host} />;

@@ -31,15 +31,29 @@ function asText(text: string): string {
   return /^[=+\-@\t\r]/.test(text) && !/^[+-](Inf|\d*\.?\d+(e[+-]?\d+)?)$/i.test(text) ? `'${text}` : text;
 }
 
-export function csvOf(sampled: Sampled[]): string {
+/** Returns the interval of a native histogram's bucket, with brackets that say which ends belong to it. */
+export function bucketText(rule: number, low: string, high: string): string {
+  const [open, close] = ['(]', '[)', '()', '[]'][rule] ?? '(]';
+  return `${open}${low}, ${high}${close}`;
+}
+
+function valueText(value: string | Histogram): string {
+  if (typeof value === 'string') return value;
+  const buckets = (value.buckets ?? []).map(([rule, low, high, count]) => `, ${bucketText(rule, low, high)}:${count}`);
+  return `{count:${value.count}, sum:${value.sum}${buckets.join('')}}`;
+}
+
+/** A result with warnings, such as a partial one, has them in each line, so that they stay with any part of the file. */
+function csvOf(result: QueryResult, warnings: string[]): string {
+  const sampled = sampledOf(result) ?? [{ metric: {}, points: [result.result as [number, string]] }];
   const names = [...new Set(sampled.flatMap((one) => Object.keys(one.metric)))].sort();
-  const lines = [['time', ...names.map(asText), 'value']];
+  const isOwnColumn = (name: string) => ['time', 'value', 'warnings'].includes(name);
+  const rename = (name: string): string => (names.includes(`label_${name}`) ? rename(`label_${name}`) : `label_${name}`);
+  const warned = warnings.length > 0 ? [asText(warnings.join('; '))] : [];
+  const lines = [['time', ...names.map((name) => asText(isOwnColumn(name) ? rename(name) : name)), 'value', ...warned.map(() => 'warnings')]];
   for (const { metric, points } of sampled) {
     const labels = names.map((name) => asText(metric[name] ?? ''));
-    for (const [seconds, value] of points) {
-      const text = typeof value === 'string' ? value : `{count:${value.count}, sum:${value.sum}}`;
-      lines.push([new Date(seconds * 1000).toISOString(), ...labels, text]);
-    }
+    for (const [seconds, value] of points) lines.push([new Date(seconds * 1000).toISOString(), ...labels, asText(valueText(value)), ...warned]);
   }
   return lines.map((line) => `${line.map(cell).join(',')}\n`).join('');
 }
@@ -65,17 +79,16 @@ export function save(name: string, type: string, text: string): void {
   URL.revokeObjectURL(link.href);
 }
 
-export function Export({ result }: { result: QueryResult }) {
+export function Export({ result, warnings }: { result: QueryResult; warnings: string[] }) {
   const [said, setSaid] = useState('');
-  const sampled = sampledOf(result);
-  if (!sampled || sampled.length === 0) return null;
-  const copied = () => copy(csvOf(sampled)).then(() => setSaid('Copied'), (error: Error) => setSaid(`Not copied: ${error.message}`));
+  if (result.result.length === 0) return null;
+  const copied = () => copy(csvOf(result, warnings)).then(() => setSaid('Copied'), (error: Error) => setSaid(`Not copied: ${error.message}`));
   return (
     <div style={{ display: 'flex', gap: 8, alignItems: 'center' }}>
       <Button size="compact-sm" variant="default" onClick={copied}>
         Copy
       </Button>
-      <Button size="compact-sm" variant="default" onClick={() => save('result.csv', 'text/csv', csvOf(sampled))}>
+      <Button size="compact-sm" variant="default" onClick={() => save('result.csv', 'text/csv', csvOf(result, warnings))}>
         Save as CSV
       </Button>
       <span role="status" style={{ fontSize: '0.8rem' }}>

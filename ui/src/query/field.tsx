@@ -27,9 +27,9 @@ export function QueryField({ ref, expr, hasFocus, onRun }: QueryFieldProps) {
   // Enter may follow a key before React has drawn it.
   const typed = useRef({ text: expr, number: 0 });
   const walk = useRef(new Walk());
-  const put = (text: string) => {
+  const put = (text: string, takesFocus = false) => {
     setDraft(text);
-    setGiven((old) => ({ text, number: old.number + 1 }));
+    setGiven((old) => ({ text, number: old.number + 1, takesFocus }));
   };
   // The address may change by itself, as when the browser goes back. What was run from here is written here already, and more may
   // have been typed since.
@@ -40,12 +40,13 @@ export function QueryField({ ref, expr, hasFocus, onRun }: QueryFieldProps) {
   const current = () => (typed.current.number === given.number ? typed.current.text : given.text);
   useImperativeHandle(ref, () => ({
     take() {
-      const taken = current().trim();
+      // Empty lines at the start stay, since an error counts them.
+      const taken = current().trimEnd();
       walk.current.end();
       setSeen((old) => ({ ...old, taken }));
       return taken;
     },
-    put: (change) => put(change(current())),
+    put: (change) => put(change(current()), true),
   }));
   const write = (text: string) => {
     walk.current.end();

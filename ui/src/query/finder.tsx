@@ -1,9 +1,10 @@
 // Two lists beside the editor: the metrics that there are, and the queries of before.
 
 import { TextInput } from '@mantine/core';
-import { useDeferredValue, useState } from 'react';
+import { useState } from 'react';
 
 import { useApi } from '../api';
+import { useFilter } from '../filter';
 import { Answered, Empty } from '../parts';
 import { readHistory } from './history';
 
@@ -13,7 +14,7 @@ const SHOWN_MAX = 200;
 
 export function Metrics({ onPick }: { onPick: (name: string) => void }) {
   const [text, setText] = useState('');
-  const wanted = useDeferredValue(text.toLowerCase().split(/\s+/).filter(Boolean));
+  const filter = useFilter(text);
   const names = useApi<string[]>('label/__name__/values', { limit: NAMES_MAX });
   const metadata = useApi<Record<string, { type: string; help: string }[]>>('metadata', { limit: NAMES_MAX });
   const family = (name: string) => {
@@ -25,11 +26,7 @@ export function Metrics({ onPick }: { onPick: (name: string) => void }) {
       <TextInput label="Find a metric" placeholder="words of its name or help" value={text} onChange={(e) => setText(e.currentTarget.value)} autoFocus />
       <Answered of={names}>
         {(all) => {
-          const isMeant = (name: string) => {
-            const described = `${name} ${family(name)?.help ?? ''}`.toLowerCase();
-            return wanted.every((word) => described.includes(word));
-          };
-          const found = all.filter(isMeant);
+          const found = all.filter((name) => filter.matches({ __name__: name }, family(name)?.help));
           if (found.length === 0) return <Empty title="No metric matches">Nothing was scraped or written yet, or the words are others.</Empty>;
           return (
             <div className="series-list" role="group" aria-label="Metrics" tabIndex={0} style={{ marginTop: '0.5rem' }}>

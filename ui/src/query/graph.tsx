@@ -11,8 +11,8 @@ import { Canvas, type CanvasEvents } from './canvas';
 import { Changes, useChanges } from './changes';
 import { histogramsIn } from './heat';
 import { Heatmap } from './heatmap';
-import { type Choice, drawnOf, Legend, LINES, Swatch } from './legend';
-import { type Line, linesOf } from './lines';
+import { drawnOf, Legend, Swatch } from './legend';
+import { type Line, linesOf, stepAt, sumLines, timeAt } from './lines';
 import type { Drawing, Mark, Pointed } from './plot';
 import { hasOnlyHistograms, type Ran } from './run';
 import { type PanelState, withExpr } from './state';
@@ -50,7 +50,7 @@ export default function Graph({ panel, ran, onChange }: GraphProps) {
   const events: CanvasEvents = {
     moments,
     onZoom: (startMs, endMs) => onChange({ rangeMs: Math.max(1000, Math.round((endMs - startMs) / 1000) * 1000), endMs }),
-    onMoment: (ms, line) => onChange({ click: { ms, query: line?.query ?? (isHeatmap ? heated : 0), series: line ? JSON.stringify(line.labels) : '', rangeMs: null } }),
+    onMoment: (ms, line) => onChange({ click: { ms, query: line?.query ?? (isHeatmap ? heated : 0), series: line && !line.isSum ? JSON.stringify(line.labels) : '', rangeMs: null } }),
   };
   const cause = click && clicked && (
     <Changes
@@ -71,7 +71,7 @@ export default function Graph({ panel, ran, onChange }: GraphProps) {
     );
   }
   return (
-    <Lines panel={panel} ran={ran} results={results} {...events}>
+    <Lines panel={panel} ran={ran} results={results} onChange={onChange} {...events}>
       {heated === -1 && panel.display === 'heatmap' && <p className="aside">A heatmap needs native histograms, or buckets with the label le.</p>}
       {heated !== -1 && (
         <p className="aside">
@@ -86,39 +86,44 @@ export default function Graph({ panel, ran, onChange }: GraphProps) {
   );
 }
 
-interface LinesProps extends CanvasEvents {
-  panel: PanelState;
-  ran: Ran;
+interface LinesProps extends CanvasEvents, GraphProps {
   /** The series of each query. */
   results: MatrixSeries[][];
   /** What stands between the graph and the names of its lines. */
   children: ReactNode;
 }
 
-function Lines({ panel, ran, results, children, ...events }: LinesProps) {
+function Lines({ panel, ran, results, onChange, children, ...events }: LinesProps) {
   const isDark = useComputedColorScheme('light') === 'dark';
   const lines = useMemo(() => linesOf(ran.queries.map(({ expr }, at) => ({ expr, series: results[at]!, unit: panel.unit ?? guessUnit(expr) })), ran), [results, ran, panel.unit]);
-  const [choice, setChoice] = useState<Choice>({ most: LINES, only: new Set() });
+  // Each change of the address makes a new panel, and must not draw the graph anew.
+  const [most, only, yMin] = [panel.lines.most, panel.lines.only.join('\n'), panel.yMin];
   const marks = useMemo(() => exemplarsOf(ran.exemplars), [ran]);
   const isStacked = panel.display === 'stacked';
-  const drawing = useMemo((): Drawing => ({ span: ran, lines: drawnOf(lines, choice), marks, isStacked, heat: null }), [ran, lines, choice, marks, isStacked]);
+  const drawing = useMemo((): Drawing => {
+    const drawn = drawnOf(lines, { most, only: only.split('\n') });
+    const rest = isStacked && only === '' ? lines.slice(drawn.length) : [];
+    return { span: ran, lines: rest.length > 0 ? [...drawn, sumLines(rest)] : drawn, marks, isStacked, yMin, heat: null };
+  }, [ran, lines, most, only, marks, isStacked, yMin]);
+  const undrawn = lines.reduce((sum, line) => sum + line.undrawn, 0);
   const [pointedStep, setPointedStep] = useState<number | null>(null);
   const [lifted, setLifted] = useState<Line | null>(null);
-  const step = pointedStep ?? Math.floor((ran.endMs - ran.startMs) / ran.stepMs);
-  const describe = ({ line, step: at }: Pointed) => line && { value: precise(line.values[at], line.unit), name: line.name, swatch: <Swatch line={line} isDark={isDark} /> };
+  const step = pointedStep ?? stepAt(ran, ran.endMs / 1000);
+  const describe = ({ line, step: at }: Pointed) => line && { value: precise(line, at), name: line.name, swatch: <Swatch line={line} isDark={isDark} /> };
   const summary = `${plural(lines.length, 'line')} from ${time(ran.startMs)} to ${time(ran.endMs)}.`;
   return (
     <div className="graph">
       <Canvas drawing={drawing} summary={summary} describe={describe} lifted={lifted} onStep={setPointedStep} {...events} />
       <div className="legend" style={{ margin: '0.4rem 0' }}>
-        <span>{time(ran.startMs + step * ran.stepMs)}</span>
+        <span>{time(timeAt(ran, step))}</span>
+        {undrawn > 0 && <strong>{plural(undrawn, 'value is', 'values are')} NaN or infinite, and not drawn.</strong>}
         <span>Drag to zoom. Click a spike to find its cause, or a name to show only that line.</span>
       </div>
       {children}
       {marks.length > 0 && (
         <More title={plural(marks.length, 'exemplar')}>{() => <DataTable label="Exemplars" rows={marks} columns={EXEMPLARS} id={(_, index) => String(index)} />}</More>
       )}
-      <Legend lines={lines} choice={choice} onChoose={setChoice} step={step} isDark={isDark} onLift={setLifted} />
+      <Legend lines={lines} choice={panel.lines} onChoose={(choice) => onChange({ lines: choice })} step={step} isDark={isDark} onLift={setLifted} />
     </div>
   );
 }

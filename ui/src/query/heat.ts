@@ -1,7 +1,7 @@
 // The cells of a heatmap: the observations of native or classic histograms by bucket and step, summed over all series.
 
 import type { Labels, MatrixSeries } from '../api';
-import { type Span, timesOf } from './lines';
+import { type Span, stepAt, timesOf } from './lines';
 
 /** Neighbouring buckets are merged until there are no more rows than this. */
 const ROWS_MAX = 48;
@@ -35,15 +35,14 @@ export function histogramsIn(series: MatrixSeries[]): 'native' | 'classic' | nul
 }
 
 export function heatOf(series: MatrixSeries[], span: Span): Heat {
-  const stepAt = (seconds: number) => Math.round((seconds * 1000 - span.startMs) / span.stepMs);
   const native = series.filter((one) => one.histograms?.length);
   const classic = classicHistograms(series);
   const exponential = native.flatMap((one) =>
     one.histograms!.flatMap(([seconds, { buckets = [] }]) =>
-      buckets.map(([, low, high, count]): Bucket => ({ step: stepAt(seconds), low: number(low), high: number(high), count: number(count) })),
+      buckets.map(([, low, high, count]): Bucket => ({ step: stepAt(span, seconds), low: number(low), high: number(high), count: number(count) })),
     ),
   );
-  const buckets = [...exponential, ...classic.flatMap((one) => classicBuckets(one, stepAt))];
+  const buckets = [...exponential, ...classic.flatMap((one) => classicBuckets(one, span))];
   const edges = merged(filled([...new Set(buckets.flatMap(({ low, high }) => [low, high]))].toSorted((a, b) => a - b), exponential));
   const counts = timesOf(span).map(() => Array.from({ length: edges.length - 1 }, () => 0));
   for (const bucket of buckets) if (bucket.count > 0 && counts[bucket.step]) spread(bucket, edges, counts[bucket.step]!);
@@ -63,14 +62,14 @@ function classicHistograms(series: MatrixSeries[]): MatrixSeries[][] {
 }
 
 /** Classic buckets are cumulative: each counts all that is below its bound. */
-function classicBuckets(series: MatrixSeries[], stepAt: (seconds: number) => number): Bucket[] {
+function classicBuckets(series: MatrixSeries[], span: Span): Bucket[] {
   const below = new Map<number, { high: number; count: number }>();
   return series.flatMap(({ metric, values = [] }) =>
     values.map(([seconds, text]): Bucket => {
       const here = { high: number(metric.le!), count: number(text) };
       const last = below.get(seconds) ?? { high: here.high > 0 ? 0 : -Infinity, count: 0 };
       below.set(seconds, here);
-      return { step: stepAt(seconds), low: last.high, high: here.high, count: here.count - last.count };
+      return { step: stepAt(span, seconds), low: last.high, high: here.high, count: here.count - last.count };
     }),
   );
 }

@@ -24,7 +24,7 @@ interface HeatmapProps extends CanvasEvents {
 export function Heatmap({ series, span, unit, children, ...events }: HeatmapProps) {
   const isDark = useComputedColorScheme('light') === 'dark';
   const heat = useMemo(() => heatOf(series, span), [series, span]);
-  const drawing = useMemo((): Drawing => ({ span, lines: [], marks: [], isStacked: false, heat: { ...heat, unit } }), [heat, span, unit]);
+  const drawing = useMemo((): Drawing => ({ span, lines: [], marks: [], isStacked: false, yMin: null, heat: { ...heat, unit } }), [heat, span, unit]);
   const describe = ({ step, row }: Pointed) => {
     const count = heat.counts[step]?.[row];
     if (count === undefined) return null;

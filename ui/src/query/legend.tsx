@@ -3,24 +3,18 @@
 import { NativeSelect, TextInput } from '@mantine/core';
 import { useState } from 'react';
 
+import { useFilter } from '../filter';
 import { count, plural } from '../format';
 import { colourOf, dashOf, type Line } from './lines';
+import type { Choice } from './state';
 import { precise } from './units';
 
-/** How many lines are drawn unless somebody chooses. */
-export const LINES = 50;
-const CHOICES = [5, 10, LINES, 200, 1000];
+const CHOICES = [5, 10, 50, 200, 1000];
 /** How many names are listed; a word finds the others. */
 const NAMES_MAX = 200;
 
-/** Which lines are drawn: the named ones, or else as many of the largest. */
-export interface Choice {
-  most: number;
-  only: ReadonlySet<string>;
-}
-
 export function drawnOf(lines: Line[], { most, only }: Choice): Line[] {
-  const named = lines.filter((line) => only.has(line.name));
+  const named = lines.filter((line) => only.includes(line.name));
   return named.length > 0 ? named : lines.slice(0, most);
 }
 
@@ -37,13 +31,9 @@ interface LegendProps {
 export function Legend({ lines, choice, onChoose, step, isDark, onLift }: LegendProps) {
   const [text, setText] = useState('');
   const drawn = new Set(drawnOf(lines, choice));
-  const words = text.toLowerCase().split(/\s+/).filter(Boolean);
-  const found = lines.filter((line) => words.every((word) => line.name.toLowerCase().includes(word)));
-  const toggle = (name: string) => {
-    const only = new Set(choice.only);
-    if (!only.delete(name)) only.add(name);
-    onChoose({ ...choice, only });
-  };
+  const filter = useFilter(text);
+  const found = lines.filter((line) => filter.matches(line.labels, line.name));
+  const toggle = (name: string) => onChoose({ ...choice, only: choice.only.includes(name) ? choice.only.filter((other) => other !== name) : [...choice.only, name] });
   const left = lines.length - drawn.size;
   return (
     <>
@@ -52,10 +42,10 @@ export function Legend({ lines, choice, onChoose, step, isDark, onLift }: Legend
           <NativeSelect
             label="Lines drawn"
             value={String(choice.most)}
-            onChange={(e) => onChoose({ most: Number(e.currentTarget.value), only: new Set() })}
-            data={CHOICES.map((most) => ({ value: String(most), label: `the ${count(most)} largest` }))}
+            onChange={(e) => onChoose({ most: Number(e.currentTarget.value), only: [] })}
+            data={[...new Set([...CHOICES, choice.most])].map((most) => ({ value: String(most), label: `the ${count(most)} largest` }))}
           />
-          <TextInput className="grow" label="Find a line" placeholder="words of its name" value={text} onChange={(e) => setText(e.currentTarget.value)} />
+          <TextInput className="grow" label="Find a line" placeholder="matchers, or words of its name" error={filter.fault} value={text} onChange={(e) => setText(e.currentTarget.value)} />
           <span style={{ paddingBottom: 8 }}>{left > 0 ? `${count(left)} of ${plural(lines.length, 'line')} left out` : `all ${count(lines.length)} drawn`}</span>
         </div>
       )}
@@ -71,7 +61,7 @@ export function Legend({ lines, choice, onChoose, step, isDark, onLift }: Legend
           >
             <Swatch line={line} isDark={isDark} />
             <span className="mono">{line.name}</span>
-            <span className="value mono">{precise(line.values[step], line.unit)}</span>
+            <span className="value mono">{precise(line, step)}</span>
           </button>
         ))}
         {found.length > NAMES_MAX && <div>{count(found.length - NAMES_MAX)} smaller ones are not listed; find them by a word.</div>}

@@ -1,9 +1,10 @@
 // The lines of a graph: values on a common grid, the largest first; how they are told apart, and how they are stacked.
 
 import type { Labels, MatrixSeries } from '../api';
-import { letterOf, selector } from '../format';
+import { letterOf, plural, selector } from '../format';
 import type { Unit } from './units';
 
+/** Points are a step apart, but the last one is at the end, and may be nearer to the one before it. */
 export interface Span {
   startMs: number;
   endMs: number;
@@ -18,6 +19,12 @@ export interface Line {
   unit: Unit;
   /** A value for each step; null where there is none. */
   values: (number | null)[];
+  /** Whether it stands for all lines that are left out of a stack. */
+  isSum?: boolean;
+  /** How many digits show how its values differ. */
+  digits: number;
+  /** How many of its values are NaN or infinite. */
+  undrawn: number;
   /** The greatest distance from zero. */
   peak: number;
   /** Its place among all lines by size: colour and dashes follow from it, whichever lines are drawn. */
@@ -39,9 +46,11 @@ export function dashOf(line: Line): number[] | undefined {
 
 /** The times of all steps, in seconds. */
 export function timesOf(span: Span): number[] {
-  const steps = Math.floor((span.endMs - span.startMs) / span.stepMs) + 1;
-  return Array.from({ length: steps }, (_, step) => (span.startMs + step * span.stepMs) / 1000);
+  return Array.from({ length: stepAt(span, span.endMs / 1000) + 1 }, (_, step) => timeAt(span, step) / 1000);
 }
+
+export const timeAt = (span: Span, step: number) => Math.min(span.startMs + step * span.stepMs, span.endMs);
+export const stepAt = (span: Span, seconds: number) => Math.ceil((Math.round(seconds * 1000) - span.startMs) / span.stepMs);
 
 /** Puts the series with floats of all queries onto the steps of the range. Queries take turns, so each has lines among the first. */
 export function linesOf(queries: { expr: string; series: MatrixSeries[]; unit: Unit }[], span: Span): Line[] {
@@ -57,24 +66,46 @@ function linesOfQuery(series: MatrixSeries[], span: Span): Omit<Line, 'query' | 
     .filter((one) => one.values?.length)
     .map((one) => {
       const values: (number | null)[] = Array.from({ length: steps }, () => null);
-      let peak = 0;
+      let [least, most, undrawn] = [Infinity, -Infinity, 0];
       for (const [seconds, text] of one.values ?? []) {
-        const step = Math.round((seconds * 1000 - span.startMs) / span.stepMs);
+        const step = stepAt(span, seconds);
         const value = Number(text);
+        if (!Number.isFinite(value)) undrawn += 1;
         if (step < 0 || step >= steps || !Number.isFinite(value)) continue;
         values[step] = value;
-        peak = Math.max(peak, Math.abs(value));
+        least = Math.min(least, value);
+        most = Math.max(most, value);
       }
-      return { name: selector(one.metric), labels: one.metric, values, peak, rank: 0 };
+      const peak = Math.max(0, most, -least);
+      return { name: selector(one.metric), labels: one.metric, values, peak, digits: countDigits(peak, most - least), undrawn, rank: 0 };
     });
   lines.sort((a, b) => b.peak - a.peak || a.name.localeCompare(b.name));
-  lines.forEach((line, rank) => (line.rank = rank));
+  const digitsAmongLines = countDigits(lines[0]?.peak ?? 0, (lines[0]?.peak ?? 0) - (lines.at(-1)?.peak ?? 0));
+  lines.forEach((line, rank) => Object.assign(line, { rank, digits: Math.max(line.digits, digitsAmongLines) }));
   return lines;
 }
 
-/** Tells whether a line has a point with gaps on both sides, which would not be seen. */
+/** How many digits a number has unless more are needed, and how many of a float's can be trusted. */
+export const DIGITS = 4;
+export const DIGITS_MAX = 15;
+
+/** Returns how many digits of values up to `peak` show a hundredth of their spread. */
+function countDigits(peak: number, spread: number): number {
+  const needed = Math.ceil(Math.log10(peak / spread)) + 3;
+  // A smaller spread comes from rounding.
+  return needed > DIGITS && needed <= DIGITS_MAX ? needed : DIGITS;
+}
+
+/** Returns one line with the sum of several, so that a stack has its true height without them. */
+export function sumLines(lines: Line[]): Line {
+  const values = lines[0]!.values.map((_, step) => lines.reduce<number | null>((sum, line) => (line.values[step] === null ? sum : (sum ?? 0) + line.values[step]!), null));
+  return { ...lines[0]!, name: `the sum of ${plural(lines.length, 'other line')}`, isSum: true, values };
+}
+
+/** Tells whether a line has a point with gaps on both sides, which would not be seen. So may its last two points. */
 export function hasLonePoint({ values }: Line): boolean {
-  return values.some((value, at) => value !== null && (values[at - 1] ?? null) === null && (values[at + 1] ?? null) === null);
+  const hasJustBegun = values.at(-1) !== null && values.at(-3) === null;
+  return hasJustBegun || values.some((value, at) => value !== null && (values[at - 1] ?? null) === null && (values[at + 1] ?? null) === null);
 }
 
 /** Puts lines upon one another; where none has a value there is a gap, elsewhere a missing one counts as nothing. */
@@ -98,14 +129,9 @@ const SCALE: [number, string][] = [
 ];
 
 /** A value as an axis shows it: `1.5k`. */
-export function short(value: number): string {
+export function short(value: number, digits = DIGITS): string {
   const size = Math.abs(value);
   const unit = SCALE.find(([least]) => size >= least);
-  if (unit) return `${Number((value / unit[0]).toPrecision(4))}${unit[1]}`;
-  return size !== 0 && size < 1e-4 ? value.toExponential(1) : String(Number(value.toPrecision(5)));
-}
-
-/** A value in full, as far as it counts. */
-export function full(value: number | null | undefined): string {
-  return value === null || value === undefined ? '–' : String(Number(value.toPrecision(8)));
+  if (unit) return `${Number((value / unit[0]).toPrecision(digits))}${unit[1]}`;
+  return size !== 0 && size < 1e-4 ? value.toExponential(digits - 3) : String(Number(value.toPrecision(digits + 1)));
 }

@@ -13,7 +13,7 @@ import { History, Metrics } from './finder';
 import { remember } from './history';
 import { Result, Status } from './result';
 import { hasOnlyHistograms, run } from './run';
-import { type PanelState, QUERIES_MAX, type Tab, withExpr } from './state';
+import { type PanelState, QUERIES_MAX, stepOf, type Tab, withExpr } from './state';
 
 export interface PanelProps {
   panel: PanelState;
@@ -33,11 +33,12 @@ export function Panel({ panel, hasFocus, onChange, onShown, children }: PanelPro
   const { areMany } = useClusters().known;
   const isRange = panel.tab !== 'table';
   const result = useQuery({
-    queryKey: ['panel', exprs, panel.tab, isRange && panel.rangeMs, panel.endMs, isRange && panel.stepMs, panel.hasExemplars, areMany, runs],
+    queryKey: ['panel', exprs, panel.tab, isRange && panel.rangeMs, panel.endMs, isRange && stepOf(panel), panel.hasExemplars, areMany, runs],
     queryFn: ({ signal }) => run(panel, areMany, signal),
     enabled: panel.expr !== '',
     staleTime: Infinity,
-    gcTime: 60_000,
+    // What was true a moment ago must not come back as the result of now.
+    gcTime: panel.endMs === null ? 0 : 60_000,
     refetchInterval: (panel.endMs === null && panel.refreshMs) || false,
     // A table is no graph: only the same kind of result stays while the next one is on its way.
     placeholderData: (previous, query) => (query?.queryKey[2] === panel.tab ? keepPreviousData(previous) : undefined),

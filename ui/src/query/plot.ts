@@ -6,7 +6,7 @@ import { clock, time } from '../format';
 import type { Zone } from '../zone';
 import { type Heat, shade } from './heat';
 import { colourOf, dashOf, hasLonePoint, type Line, type Span, stack, timesOf } from './lines';
-import { brief, type Unit } from './units';
+import { brief, ticks, type Unit } from './units';
 
 export const HEIGHT = 340;
 /** A press that moves less than this is no drag, px. */
@@ -39,6 +39,8 @@ export interface Drawing {
   lines: Line[];
   marks: Mark[];
   isStacked: boolean;
+  /** Where the left axis begins; null to fit the values. */
+  yMin: number | null;
   heat: (Heat & { unit: Unit }) | null;
 }
 
@@ -175,17 +177,22 @@ export class Plot {
   }
 
   private settings(): uPlot.Options {
-    const { lines, span, heat, isStacked, isDark, zone, onZoom } = this.options;
+    const { lines, span, heat, isStacked, yMin, isDark, zone, onZoom } = this.options;
     const style = getComputedStyle(document.documentElement);
     const grid = { stroke: style.getPropertyValue('--line'), width: 1 };
     const axis = { stroke: style.getPropertyValue('--mantine-color-dimmed'), grid, ticks: grid, font: FONT };
+    const fitAxis = (_: uPlot, least: number | null, most: number | null): uPlot.Range.MinMax => {
+      if (least === null || most === null) return [0, 1];
+      const [low, high] = uPlot.rangeNum(Math.min(least, yMin ?? least), Math.max(most, yMin ?? most), 0.1, true);
+      return [yMin ?? low, high];
+    };
     return {
       width: this.host.clientWidth,
       height: HEIGHT,
       legend: { show: false },
       focus: { alpha: 0.25 },
       cursor: { drag: { x: true, y: false, setScale: false }, points: { show: false } },
-      scales: { x: { time: true, range: [span.startMs / 1000, span.endMs / 1000] }, ...(heat && { y: { range: [0, heat.edges.length - 1] } }) },
+      scales: { x: { time: true, range: [span.startMs / 1000, span.endMs / 1000] }, y: heat ? { range: [0, heat.edges.length - 1] } : { range: fitAxis } },
       tzDate: (seconds) => (zone === 'utc' ? uPlot.tzDate(new Date(seconds * 1000), 'Etc/UTC') : new Date(seconds * 1000)),
       axes: [{ ...axis, space: 76, values: axisTimes }, ...this.valueAxes({ ...axis, size: axisWidth })],
       bands: isStacked ? lines.slice(1).map((_, band): uPlot.Band => ({ series: [band + 2, band + 1] })) : [],
@@ -230,17 +237,19 @@ export class Plot {
     }
     return this.units.map((unit, side) => ({
       ...axis,
-      values: (_: uPlot, values: number[]) => values.map((value) => brief(value, unit)),
+      values: (_: uPlot, values: number[]) => ticks(values, unit),
       ...(unit.startsWith('bytes') && { incrs: POWERS_OF_TWO }),
       ...(side === 1 && { scale: 'right', side: 1, grid: { show: false } }),
     }));
   }
 
   private drawHeat(plot: uPlot) {
-    const { heat, span, isDark } = this.options;
+    const { heat, isDark } = this.options;
     if (!heat) return;
-    const { ctx, bbox } = plot;
-    const x = (step: number) => Math.round(Math.min(bbox.left + bbox.width, Math.max(bbox.left, plot.valToPos((span.startMs + (step - 0.5) * span.stepMs) / 1000, 'x', true))));
+    const { ctx } = plot;
+    const { times } = this;
+    // A cell reaches half way to its neighbours.
+    const x = (step: number) => Math.round(plot.valToPos(((times[step - 1] ?? times[0]!) + (times[step] ?? times.at(-1)!)) / 2, 'x', true));
     const y = (row: number) => Math.round(plot.valToPos(row, 'y', true));
     ctx.save();
     heat.counts.forEach((rows, step) => {

@@ -3,13 +3,13 @@
 import { lazy, Suspense, useState } from 'react';
 
 import type { QueryResult } from '../api';
-import { count, duration, letterOf, plural, seconds, time } from '../format';
+import { duration, letterOf, plural, seconds, time } from '../format';
 import { Empty, Fault, Incomplete, Loading, Notice, Warnings } from '../parts';
 import { AskedClusters } from './asked';
 import Explain from './explain';
 import { Export } from './export';
 import { Joins } from './joins';
-import type { Ran } from './run';
+import { PlacedError, type Ran } from './run';
 import { type PanelState, type Tab, withExpr } from './state';
 import ResultTable from './table';
 import { Why } from './why';
@@ -41,6 +41,7 @@ export function Result({ panel, result, onChange }: ResultProps) {
     return (
       <div className="rows">
         <Fault error={error} title="The query failed" />
+        {error instanceof PlacedError && <Place parts={error.parts} />}
         {panel.tab === 'explain' &&
           [panel.expr, ...panel.more].map((expr, at) => expr && <Joins key={at} expr={expr} endMs={panel.endMs} hasFailed onTry={(better) => onChange(withExpr(panel, at, better))} />)}
         {before && (
@@ -58,6 +59,18 @@ export function Result({ panel, result, onChange }: ResultProps) {
   return data ? <Shown panel={panel} ran={data} onChange={onChange} /> : <Loading what="Running" />;
 }
 
+/** The query, with a mark on the word at which the server has found an error. */
+function Place({ parts: [before, rest] }: { parts: [string, string] }) {
+  const word = /^\w+|^./su.exec(rest)?.[0] ?? '';
+  return (
+    <div className="mono" style={{ whiteSpace: 'pre-wrap' }}>
+      {before}
+      <mark>{word.trim() || `␣${word}`}</mark>
+      {rest.slice(word.length)}
+    </div>
+  );
+}
+
 function Shown({ panel, ran, onChange }: { panel: PanelState; ran: Ran; onChange: ResultProps['onChange'] }) {
   const answers = ran.queries.map(({ answer }) => answer);
   return (
@@ -73,7 +86,7 @@ function Shown({ panel, ran, onChange }: { panel: PanelState; ran: Ran; onChange
           <Graph panel={panel} ran={ran} onChange={onChange} />
         </Suspense>
       )}
-      {ran.queries.map(({ expr, answer: { data } }, at) => {
+      {ran.queries.map(({ expr, answer: { data, warnings } }, at) => {
         const isPartial = (data.explain?.clusters ?? []).some((cluster) => cluster.missing);
         const replace = (better: string, endMs?: number) => onChange({ ...withExpr(panel, at, better), ...(endMs !== undefined && { endMs }) });
         return (
@@ -91,7 +104,7 @@ function Shown({ panel, ran, onChange }: { panel: PanelState; ran: Ran; onChange
             {panel.tab === 'table' && !isEmpty(data) && <ResultTable result={data} />}
             {panel.tab === 'explain' && <Joins expr={expr} endMs={panel.endMs} hasFailed={false} onTry={replace} />}
             {data.explain && <AskedClusters explanation={data.explain} isOpen={panel.tab === 'explain'} />}
-            {panel.tab !== 'explain' && <Export result={data} />}
+            {panel.tab !== 'explain' && <Export result={data} warnings={warnings} />}
             {panel.tab === 'explain' && data.explain && <Explain explanation={data.explain} />}
           </div>
         );
@@ -121,7 +134,7 @@ function summary(ran: Ran, panel: PanelState): string {
   const parts = [sizes.join(' + ')];
   if (results.some(({ stats }) => stats)) {
     const queued = total(({ stats }) => stats?.timings.execQueueTime);
-    parts.push(`${count(total(({ stats }) => stats?.samples.totalQueryableSamples))} samples`, `${seconds(total(({ stats }) => stats?.timings.execTotalTime))} at the server`);
+    parts.push(plural(total(({ stats }) => stats?.samples.totalQueryableSamples), 'sample'), `${seconds(total(({ stats }) => stats?.timings.execTotalTime))} at the server`);
     if (queued > 0.01) parts.push(`${seconds(queued)} of it waiting`);
   }
   parts.push(`${seconds(ran.tookMs / 1000)} in total`);

@@ -1,7 +1,8 @@
 // What the query page shows, as the address bar has it: queries, and texts between them. The names are Prometheus's, so its links
 // work here.
 
-import { duration, parseDuration } from '../format';
+import { duration } from '../format';
+import { parseDuration, parseTime } from '../times';
 import { isUnit, type Unit } from './units';
 
 export type Tab = 'table' | 'graph' | 'explain';
@@ -19,6 +20,15 @@ export interface Click {
   rangeMs: number | null;
 }
 
+/** Which lines are drawn: the named ones, or else as many of the largest. */
+export interface Choice {
+  most: number;
+  only: string[];
+}
+
+/** About how many points a line has if no step is set. */
+const DENSITIES = { low: 100, medium: 250, high: 750 };
+
 export interface PanelState {
   expr: string;
   /** Further queries in the same graph. */
@@ -29,9 +39,13 @@ export interface PanelState {
   endMs: number | null;
   /** Between two points; null for one that fits the range. */
   stepMs: number | null;
+  density: keyof typeof DENSITIES;
   /** How often the queries run again while they end now; null for never. */
   refreshMs: number | null;
   display: Display;
+  lines: Choice;
+  /** Where the axis begins; null to fit the values. */
+  yMin: number | null;
   /** Null for the one that each query's names suggest. */
   unit: Unit | null;
   hasExemplars: boolean;
@@ -56,8 +70,11 @@ export const FRESH: PanelState = {
   rangeMs: 3_600_000,
   endMs: null,
   stepMs: null,
+  density: 'medium',
   refreshMs: null,
   display: 'lines',
+  lines: { most: 50, only: [] },
+  yMin: null,
   unit: null,
   hasExemplars: false,
   click: null,
@@ -65,8 +82,6 @@ export const FRESH: PanelState = {
 
 /** How many queries and texts one address may have. */
 const CELLS_MAX = 50;
-/** About how many points a line has when nobody says. */
-const POINTS = 250;
 /** The server refuses more. */
 const POINTS_MAX = 11_000;
 /** The resolutions of downsampled data, ms, the coarsest first. */
@@ -96,7 +111,10 @@ export function readCells(params: URLSearchParams): Cell[] {
 /** `find` returns a parameter of the panel, null when it is missing. Further queries are `expr2`, `expr3` and so on. */
 export function readPanel(find: (name: string) => string | null): PanelState {
   const get = (name: string) => find(name) ?? '';
-  const step = Number(get('step_input')) * 1000;
+  const resolution = get('res_type');
+  const step = Math.round(Number(get(resolution === '' ? 'step_input' : resolution === 'auto' ? '' : 'res_step')) * 1000);
+  const density = get('res_density');
+  const yMin = parseFloat(get('y_axis_min'));
   const refreshMs = parseDuration(get('refresh'));
   const unit = get('unit');
   const more = Array.from({ length: QUERIES_MAX - 1 }, (_, at) => find(`expr${at + 2}`)).filter((expr) => expr !== null);
@@ -109,6 +127,9 @@ export function readPanel(find: (name: string) => string | null): PanelState {
     rangeMs: parseDuration(get('range_input')) ?? FRESH.rangeMs,
     endMs: readTime(get('end_input') || get('moment_input')),
     stepMs: step > 0 ? step : null,
+    density: density === 'low' || density === 'high' ? density : 'medium',
+    lines: { most: Math.max(0, parseInt(get('lines'))) || FRESH.lines.most, only: get('only').split('\n').filter(Boolean) },
+    yMin: Number.isFinite(yMin) ? yMin : null,
     refreshMs: refreshMs && Math.max(refreshMs, REFRESH_MS_MIN),
     display: get('display_mode') === 'heatmap' ? 'heatmap' : get('display_mode') === 'stacked' || get('stacked') === '1' ? 'stacked' : 'lines',
     unit: isUnit(unit) ? unit : null,
@@ -118,8 +139,8 @@ export function readPanel(find: (name: string) => string | null): PanelState {
 }
 
 function readTime(text: string): number | null {
-  const ms = Date.parse(`${text.replace(' ', 'T')}Z`);
-  return Number.isFinite(ms) ? ms : null;
+  const ms = parseTime(text, 'UTC');
+  return typeof ms === 'number' ? ms : null;
 }
 
 function readTab(text: string): Tab {
@@ -144,6 +165,10 @@ export function writePanel(panel: PanelState, set: (name: string, value: string)
   set('range_input', duration(panel.rangeMs));
   if (panel.endMs !== null) set('end_input', time(panel.endMs));
   if (panel.stepMs !== null) set('step_input', String(panel.stepMs / 1000));
+  if (panel.density !== FRESH.density) set('res_density', panel.density);
+  if (panel.lines.most !== FRESH.lines.most) set('lines', String(panel.lines.most));
+  if (panel.lines.only.length > 0) set('only', panel.lines.only.join('\n'));
+  if (panel.yMin !== null) set('y_axis_min', String(panel.yMin));
   if (panel.refreshMs !== null) set('refresh', duration(panel.refreshMs));
   if (panel.display !== 'lines') set('display_mode', panel.display);
   if (panel.unit !== null) set('unit', panel.unit);
@@ -155,10 +180,10 @@ export function writePanel(panel: PanelState, set: (name: string, value: string)
   if (panel.click.rangeMs !== null) set('changed_range', duration(panel.click.rangeMs));
 }
 
-/** The distance of points, ms: the chosen one if the server takes that many; else whole seconds, or whole slots in a long graph. */
+/** The distance of points, ms: the chosen one, or the nearest that the server takes. Otherwise whole seconds, or whole slots in a long graph. */
 export function stepOf(panel: PanelState): number {
-  if (panel.stepMs !== null && panel.rangeMs / panel.stepMs <= POINTS_MAX) return panel.stepMs;
-  const unitsOf = (unitMs: number) => Math.max(1, Math.ceil(panel.rangeMs / POINTS / unitMs));
+  if (panel.stepMs !== null && panel.stepMs <= panel.rangeMs) return panel.rangeMs / panel.stepMs <= POINTS_MAX ? panel.stepMs : Math.ceil(panel.rangeMs / POINTS_MAX / 1000) * 1000;
+  const unitsOf = (unitMs: number) => Math.max(1, Math.ceil(panel.rangeMs / DENSITIES[panel.density] / unitMs));
   const unitMs = SLOTS_MS.find((slotMs) => unitsOf(slotMs) >= SLOTS_MIN) ?? 1000;
   return unitsOf(unitMs) * unitMs;
 }

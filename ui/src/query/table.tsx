@@ -5,7 +5,7 @@ import { Fragment, useMemo } from 'react';
 import type { Histogram, Labels, QueryResult } from '../api';
 import { selector, time } from '../format';
 import { Bar, type Column, DataTable, LabelList, More } from '../parts';
-import { sampledOf } from './export';
+import { bucketText, sampledOf } from './export';
 import { short } from './lines';
 
 /** How many points of one series a cell shows. */
@@ -63,7 +63,6 @@ export default function ResultTable({ result }: { result: QueryResult }) {
 }
 
 function Buckets({ of }: { of: Histogram }) {
-  const ends = ['(]', '[)', '()', '[]'];
   const buckets = of.buckets ?? [];
   const most = Math.max(...buckets.map((bucket) => Number(bucket[3])));
   return (
@@ -72,11 +71,7 @@ function Buckets({ of }: { of: Histogram }) {
         <div className="buckets">
           {buckets.map(([rule, low, high, count]) => (
             <Fragment key={low}>
-              <span title={`${low} to ${high}`}>
-                {ends[rule]?.[0]}
-                {bound(low)}, {bound(high)}
-                {ends[rule]?.[1]}
-              </span>
+              <span title={`${low} to ${high}`}>{bucketText(rule, bound(low), bound(high))}</span>
               <Bar value={Number(count)} max={most} />
               <span title={count}>{bound(count)}</span>
             </Fragment>

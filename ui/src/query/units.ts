@@ -1,6 +1,6 @@
 // Units of a graph: which one a query has, as far as its names tell, and how a value is written in it.
 
-import { full, short } from './lines';
+import { DIGITS, DIGITS_MAX, type Line, short } from './lines';
 
 export const UNITS = {
   none: 'none',
@@ -65,35 +65,43 @@ const SECONDS: Scale = [
   [86_400, 'd'],
 ];
 
-function scaled(value: number, scale: Scale): string {
+function scaled(value: number, scale: Scale, digits: number): string {
   const [size, name] = scale.findLast(([least]) => (Math.abs(value) || 1) >= least) ?? scale[0]!;
-  return `${Number((value / size).toPrecision(4))} ${name}`;
+  return `${Number((value / size).toPrecision(digits))} ${name}`;
 }
 
 /** A value for an axis: `1.5 GiB`, `250 ms`, `1.5k`. */
-export function brief(value: number, unit: Unit): string {
+export function brief(value: number, unit: Unit, digits = DIGITS): string {
   if (!Number.isFinite(value)) return value > 0 ? '+Inf' : value < 0 ? '-Inf' : 'NaN';
   switch (unit) {
     case 'seconds':
-      return scaled(value, SECONDS);
+      return scaled(value, SECONDS, digits);
     case 'milliseconds':
-      return scaled(value / 1000, SECONDS);
+      return scaled(value / 1000, SECONDS, digits);
     case 'bytes':
-      return scaled(value, BYTES);
+      return scaled(value, BYTES, digits);
     case 'bytes/s':
-      return `${scaled(value, BYTES)}/s`;
+      return `${scaled(value, BYTES, digits)}/s`;
     case '1/s':
-      return `${short(value)}/s`;
+      return `${short(value, digits)}/s`;
     case 'ratio':
-      return `${short(value * 100)} %`;
+      return `${short(value * 100, digits)} %`;
     case 'percent':
-      return `${short(value)} %`;
+      return `${short(value, digits)} %`;
     case 'none':
-      return short(value);
+      return short(value, digits);
   }
 }
 
-/** A value for a legend or a tooltip: without a unit, it keeps its digits. */
-export function precise(value: number | null | undefined, unit: Unit): string {
-  return value === null || value === undefined || unit === 'none' ? full(value) : brief(value, unit);
+/** The labels of an axis, with as many digits as tell them apart. */
+export function ticks(values: number[], unit: Unit, digits = DIGITS): string[] {
+  const labels = values.map((value) => brief(value, unit, digits));
+  return new Set(labels).size === labels.length || digits >= DIGITS_MAX ? labels : ticks(values, unit, digits + 1);
+}
+
+/** A line's value for a legend or a tooltip: without a unit, it keeps more digits. */
+export function precise({ values, unit, digits }: Line, step: number): string {
+  const value = values[step];
+  if (value === null || value === undefined) return '–';
+  return unit === 'none' ? String(Number(value.toPrecision(Math.max(2 * DIGITS, digits)))) : brief(value, unit, digits);
 }

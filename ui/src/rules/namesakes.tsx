@@ -2,11 +2,14 @@
 
 import { Link } from 'react-router';
 
+import { historyLink } from '../alertmanager/history';
 import { ruleLink } from '../alertmanager/source';
 import type { Rule, RuleGroup } from '../api';
 import { plural } from '../format';
 import { type Column, DataTable, Pill } from '../parts';
 import { findHealth, HEALTHS, Problems, rankRules, State } from './health';
+
+export type RuleTest = (rule: Rule, group: RuleGroup) => boolean;
 
 interface Namesake {
   /** Unique within its table. */
@@ -67,7 +70,7 @@ const COLUMNS: Column<Namesake[]>[] = [
     title: 'Rule',
     cell: (row) => (
       <>
-        <strong>{row[0]!.rule.name}</strong> {row[0]!.rule.type === 'alerting' && <span className="label">alert</span>}
+        <strong>{row[0]!.rule.name}</strong> {row[0]!.rule.type === 'alerting' && <><span className="label">alert</span> <Link to={historyLink(row[0]!.rule.name)}>History</Link></>}
         {groupBy(row, ({ rule }) => rule.query).map((same) => same[0]!).map(({ id, group, rule }) => (
           <div key={id}>
             <Link className="mono" to={ruleLink(group, rule)}>{rule.query}</Link>
@@ -82,8 +85,8 @@ const COLUMNS: Column<Namesake[]>[] = [
 ];
 
 /** A row keeps all its clusters if one of them is meant, so that its counts stay true. */
-export function NamesakeTable({ groups, isMeant }: { groups: RuleGroup[]; isMeant: (rule: Rule) => boolean }) {
+export function NamesakeTable({ groups, isMeant }: { groups: RuleGroup[]; isMeant: RuleTest }) {
   const namesakes = groups.flatMap((group) => group.rules.map((rule, at) => ({ id: `${group.cluster?.name} ${group.file} ${at}`, group, rule })));
-  const rows = groupBy(namesakes, ({ rule }) => `${rule.type} ${rule.name}`).filter((row) => row.some(({ rule }) => isMeant(rule)));
+  const rows = groupBy(namesakes, ({ rule }) => `${rule.type} ${rule.name}`).filter((row) => row.some(({ rule, group }) => isMeant(rule, group)));
   return <DataTable isWide label={`Rules of ${groups[0]!.name}`} rows={rows.toSorted((a, b) => rankRow(a) - rankRow(b))} columns={COLUMNS} id={(row) => row[0]!.id} />;
 }

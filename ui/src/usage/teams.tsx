@@ -6,13 +6,15 @@ import { useMemo, useState } from 'react';
 import { Link, useSearchParams } from 'react-router';
 
 import { ask, type MatrixSeries } from '../api';
-import { count, labelName, parseDuration, plural, quoted, time } from '../format';
+import { count, labelName, plural, quoted, time } from '../format';
 import { Answered, Card, DataTable, Empty } from '../parts';
 import { Canvas } from '../query/canvas';
-import { type Choice, drawnOf, Legend, Swatch } from '../query/legend';
+import { drawnOf, Legend, Swatch } from '../query/legend';
 import { type Line, linesOf, type Span } from '../query/lines';
 import type { Drawing, Pointed } from '../query/plot';
+import type { Choice } from '../query/state';
 import { brief, precise } from '../query/units';
+import { parseDuration } from '../times';
 import { countBy, growth, inspect } from './growth';
 
 const RANGES = ['15m', '1h', '6h', '1d', '1w', '30d'];
@@ -125,15 +127,15 @@ function TeamCards({ history, figure, chosen, onChoose }: { history: History; fi
 
 function TeamGraph({ history: { span, series }, figure }: { history: History; figure: string }) {
   const isDark = useComputedColorScheme('light') === 'dark';
-  const [choice, setChoice] = useState<Choice>({ most: SHOWN, only: new Set() });
+  const [choice, setChoice] = useState<Choice>({ most: SHOWN, only: [] });
   const [step, setStep] = useState<number | null>(null);
   const [lifted, setLifted] = useState<Line | null>(null);
   const lines = useMemo(() => {
     const drawn = series.filter(({ metric }) => metric.figure === figure).map((one) => ({ ...one, metric: { [one.metric.team_label ?? '']: one.metric.team ?? '' } }));
     return linesOf([{ expr: figure, series: drawn, unit: 'none' }], span);
   }, [series, figure, span]);
-  const drawing = useMemo((): Drawing => ({ span, lines: drawnOf(lines, choice), marks: [], isStacked: false, heat: null }), [span, lines, choice]);
-  const describe = ({ line, step: at }: Pointed) => line && { value: precise(line.values[at], line.unit), name: line.name, swatch: <Swatch line={line} isDark={isDark} /> };
+  const drawing = useMemo((): Drawing => ({ span, lines: drawnOf(lines, choice), marks: [], isStacked: false, yMin: null, heat: null }), [span, lines, choice]);
+  const describe = ({ line, step: at }: Pointed) => line && { value: precise(line, at), name: line.name, swatch: <Swatch line={line} isDark={isDark} /> };
   const summary = `${plural(lines.length, 'team')} from ${time(span.startMs)} to ${time(span.endMs)}.`;
   return (
     <div className="graph">

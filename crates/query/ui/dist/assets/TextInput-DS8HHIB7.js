@@ -1,1 +1,0 @@
-import{Lt as e,Nt as r,zt as n}from"./index-CaGsiAdK.js";import{t}from"./InputBase-BGjwfCax.js";var i=n(),a=r(r=>{let n=e([`Input`,`InputWrapper`,`TextInput`],null,r);return i.jsx(t,{component:`input`,...n,__staticSelector:`TextInput`})});a.classes=t.classes,a.displayName=`@mantine/core/TextInput`;export{a as t};

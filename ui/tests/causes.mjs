@@ -1,0 +1,64 @@
+// The page gives the server's causes, and shows what fired before. Needs the Norn of everyday.mjs; CONFIG_FILE is its configuration.
+
+import assert from 'node:assert/strict';
+import { readFileSync, writeFileSync } from 'node:fs';
+
+import { norn, playOnBothDevices } from './browser.mjs';
+import { api, HOUR_MS, inHours, open, push, range, rowsOf } from './everyday.mjs';
+
+const alert = (labels, hours = 1) => ({ labels, startsAt: inHours(-1), endsAt: inHours(hours) });
+const config = readFileSync(process.env.CONFIG_FILE, 'utf8');
+
+async function reload(text) {
+  writeFileSync(process.env.CONFIG_FILE, text);
+  return (await fetch(`${norn}/-/reload`, { method: 'POST' })).ok;
+}
+
+await api('v2/alerts', [alert({ alertname: 'Unsent' }), alert({ alertname: 'AtNight' })]);
+await push('ALERTS', range(30).map((minute) => [{ alertname: 'BackupFailed', alertstate: 'firing', host: 'db1' }, 1, 9 * HOUR_MS - minute * 60_000]));
+
+await playOnBothDevices({
+  async 'see why an alert is not sent'(page, look, device) {
+    await open(page, 'alerts', { state: 'muted' });
+    await rowsOf(page, 'Alerts of AtNight').getByText('by always').waitFor();
+    assert.equal(await page.locator('.alert-group').count(), 1);
+    await open(page, 'alerts', { filter: 'alertname=Unsent' });
+    await rowsOf(page, 'Alerts of Unsent').getByText(/a template failed: .*missing/).waitFor();
+    await look('template');
+    await api('v2/alerts', [alert({ alertname: 'Outage', device }), alert({ alertname: 'Symptom', device })]);
+    await open(page, 'alerts', { filter: `alertname=Symptom device=${device}` });
+    await page.getByText('while Outage is firing').waitFor();
+    // The group's next check is five minutes away.
+    await api('v2/alerts', [alert({ alertname: 'Outage', device }, -0.001)]);
+    await rowsOf(page, 'Alerts of Symptom').getByText('inhibited', { exact: true }).waitFor({ state: 'detached' });
+  },
+
+  async 'see which rule has dropped a target'(page) {
+    await open(page, 'service-discovery', { state: 'dropped' });
+    await page.getByText('Step by step').click();
+    await page.locator('.steps li').nth(2).waitFor();
+    assert.deepEqual(await page.locator('.steps li > div').allInnerTexts(), ['job="web"', 'dropped here', 'not reached']);
+  },
+
+  async 'see that a reload has failed, or waits for a restart'(page, look) {
+    assert.ok(await reload(`${config}storage: { tsdb: { retention: { time: 90d } } }\n`));
+    assert.ok(!(await reload('global: [')));
+    await open(page, 'config');
+    await page.getByText('The last reload failed').waitFor();
+    await page.getByRole('note').filter({ hasText: /retention.* is not in force/ }).waitFor();
+    await look('config');
+    assert.ok(await reload(config));
+  },
+
+  async 'see what fired last night, and is quiet now'(page, look) {
+    await open(page, 'alerts');
+    await page.getByRole('link', { name: 'What fired before', exact: true }).click();
+    await page.getByRole('group', { name: 'History of all alerts' }).getByRole('link', { name: 'BackupFailed' }).click();
+    const line = page.getByRole('group', { name: 'History of BackupFailed' }).locator('.history-line').filter({ hasText: 'host="db1"' });
+    await line.getByText('Fired in 1 period').waitFor();
+    await look('past');
+    await open(page, 'rules', { filter: 'BackupFailed' });
+    await page.getByRole('link', { name: 'History' }).click();
+    await line.getByText('Fired in 1 period').waitFor();
+  },
+});
