@@ -38,7 +38,11 @@ impl RuledEnds {
         let before = std::mem::replace(&mut self.open, now_open);
         let gone = before.into_values().filter(|alert| !known.contains(&alert.labels));
         let ended = |alert: Arc<PostedAlert>| {
-            if alert.is_resolved(now) { Arc::unwrap_or_clone(alert) } else { alert.ended(now) }
+            if !alert.is_resolved(now) {
+                return alert.ended(now);
+            }
+            // Without a known end, it would count as a posted alert that has timed out, and be prolonged after a restart.
+            PostedAlert { end_known_at: Some(alert.known_end()), ..Arc::unwrap_or_clone(alert) }
         };
         let gone = gone.map(ended).collect();
         let before = std::mem::replace(&mut view.ruled, open.into());
@@ -92,5 +96,15 @@ mod tests {
         assert_eq!(look(&[&alert("a", 40, 1000)], 40, None), (vec![], 1), "it fires again");
         assert_eq!(look(&[&alert("a", 40, 50)], 60, None), (vec![], 1));
         assert_eq!(look(&[], 70, None), (vec![50], 0), "it was over, and its receiver did not take that yet");
+    }
+
+    #[test]
+    fn an_alert_that_has_expired_with_its_rule_is_not_prolonged_after_a_restart() {
+        let mut ends = RuledEnds::default();
+        let mut view = StateView { ruled: [alert("a", 1000, 5000)].into(), ..StateView::default() };
+        ends.take_up(&mut view, TimestampMs(5200));
+        let gone = ends.take_up(&mut StateView::default(), TimestampMs(5400));
+        assert_eq!(gone[0].known_end(), TimestampMs(5000));
+        assert!(gone[0].prolonged(TimestampMs(2000)).is_none());
     }
 }

@@ -109,7 +109,9 @@ impl PostedAlert {
     pub fn prolonged(&self, reachable_since: TimestampMs) -> Option<Self> {
         let ends_at =
             reachable_since.saturating_add(self.ends_at.ms_since(self.updated_at).min(GRACE_MS_MAX));
-        (self.end_known_at.is_none() && self.ends_at < ends_at).then(|| Self { ends_at, ..self.clone() })
+        // A ruler stores the end of an alert without the time at which it became known.
+        let was_ended = self.end_known_at.is_some() || self.is_resolved(self.updated_at);
+        (!was_ended && self.ends_at < ends_at).then(|| Self { ends_at, ..self.clone() })
     }
 
     /// Returns whether the alert is known to have begun after a time. An alarm is not: each process dates it from its own first
@@ -265,6 +267,12 @@ mod tests {
             updated_at: TimestampMs(now),
             end_known_at: (ends_at <= now).then_some(TimestampMs(now)),
         }
+    }
+
+    #[test]
+    fn an_end_that_a_ruler_has_stored_is_not_prolonged() {
+        let ended = PostedAlert { end_known_at: None, ..alert(0, 100, 100) };
+        assert!(ended.prolonged(TimestampMs(500)).is_none());
     }
 
     #[test]
