@@ -14,8 +14,10 @@ use crate::arguments::{Scenario, SeedRange};
 /// Start of the last line of a run, which lists event counts: words, each followed by a number.
 pub(crate) const REACHED: &str = "reached:";
 
-/// Maximum real time of a run before it counts as hanging.
+/// The most processor time of one run.
 const RUN_MAX: Duration = Duration::from_secs(600);
+/// Ends a run that is blocked, and so uses none.
+const WAIT_MAX: Duration = Duration::from_secs(3600);
 /// Pause between checks whether a run has ended.
 const POLL_PAUSE: Duration = Duration::from_millis(5);
 
@@ -98,9 +100,9 @@ fn run_one(seed: u64, scenario: Scenario, reached: &EventCounts) -> bool {
     command.args(arguments_of(seed, scenario)).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("a program that runs can be started again");
     // Virtual time stands still while a task never yields, so measure real time.
-    let until = Instant::now() + RUN_MAX;
+    let began = Instant::now();
     while child.try_wait().is_ok_and(|ended| ended.is_none()) {
-        if Instant::now() > until {
+        if is_stuck(child.id(), began.elapsed()) {
             println!("seed {seed}: BROKEN: a task never yields, or the run is very slow");
             // The process may have ended just now.
             drop(child.kill());
@@ -121,6 +123,15 @@ fn run_one(seed: u64, scenario: Scenario, reached: &EventCounts) -> bool {
         println!("seed {seed}: {status}\n{}", String::from_utf8_lossy(&stderr));
     }
     status.success()
+}
+
+/// Returns whether a run is past its limits. On a busy machine, it may have waited for a processor most of the time.
+fn is_stuck(pid: u32, elapsed: Duration) -> bool {
+    let read_processor_time = || {
+        let stat = procfs::process::Process::new(pid as i32).and_then(|process| process.stat()).ok()?;
+        Some(Duration::from_secs((stat.utime + stat.stime) / procfs::ticks_per_second()))
+    };
+    elapsed > WAIT_MAX || elapsed > RUN_MAX && read_processor_time().is_some_and(|used| used > RUN_MAX)
 }
 
 fn count(counts: &str, reached: &mut BTreeMap<String, u64>) {
