@@ -7,7 +7,7 @@ import { isAlarm, RunbookLink } from '../alarms';
 import { LinkThere } from '../clusters/elsewhere';
 import type { Filter } from '../filter';
 import { ago, count, duration } from '../format';
-import { type Column, DataTable, LabelList, Long, More, Pill, reveal } from '../parts';
+import { type Column, DataTable, LabelList, Long, More, Pill } from '../parts';
 import { HeldAlert } from '../rules/held';
 import { Acknowledge } from './acknowledge';
 import { silenceLink } from './api';
@@ -157,12 +157,10 @@ interface GroupProps {
   areMany: boolean;
   /** It holds until somebody folds or unfolds the group. */
   isOpenAtFirst: boolean;
-  /** Whether a link has asked for it. */
-  isSubject: boolean;
   filter: Filter;
 }
 
-export function Group({ of, knowledge, areMany, isOpenAtFirst, isSubject, filter }: GroupProps) {
+export function Group({ of, knowledge, areMany, isOpenAtFirst, filter }: GroupProps) {
   const [range, setRange] = useState('7d');
   const [chosen, setChosen] = useState<boolean | null>(null);
   const isOpen = chosen ?? isOpenAtFirst;
@@ -175,7 +173,7 @@ export function Group({ of, knowledge, areMany, isOpenAtFirst, isSubject, filter
   const summary = Object.entries(counts).flatMap(([state, many]) => (many > 0 ? [`${count(many)} ${state}`] : []));
   const origin = !sources[0] ? 'sent to the Alertmanager' : isAlarm(sources[0].rule) ? 'built-in alarm' : `group ${sources[0].group.name}`;
   return (
-    <section className="card alert-group" aria-label={name} ref={isSubject ? reveal : undefined}>
+    <section className="card alert-group" aria-label={name}>
       <h2>
         <button type="button" aria-expanded={isOpen} onClick={() => setChosen(!isOpen)}>
           <span className="name">{name || 'Alerts without a name'}</span>

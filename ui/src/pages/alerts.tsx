@@ -18,7 +18,7 @@ import { LinksThere, otherClusters } from '../clusters/elsewhere';
 import { useClusters, useIsOwnChosen, useOwnAmongMany } from '../clusters/known';
 import { FilterField, FilterSelect, isChosen, useFilter } from '../filter';
 import { count, plural } from '../format';
-import { Answered, Card, Empty, Fault, Loading, Notice, Page, Pill, Stats } from '../parts';
+import { Answered, Card, Empty, Fault, Loading, Notice, Page, Pill, reveal, Stats } from '../parts';
 import { RejectedResources } from '../resources';
 
 const EVERY_MS = 5000;
@@ -199,9 +199,9 @@ function Filtered({ groups, alerts, knowledge, areMany }: { groups: AlertGroup[]
         </span>
       </div>
       {shown.length === 0 && <Empty title="No alert matches the filter">{isUnknownLeftOut && 'Alerts whose delivery is unknown here are left out.'}</Empty>}
-      <div className="rows">
+      <div className="rows" ref={isLinked && shown.length > 0 ? reveal : undefined}>
         {shown.slice(0, groupsMax).map((group, at) => (
-          <Group key={group.key} of={group} knowledge={knowledge} areMany={areMany} filter={filter} isSubject={isLinked && at === 0} isOpenAtFirst={shown.length <= UNFOLDED_MAX || (at === 0 && group.alerts[0]!.isUndelivered)} />
+          <Group key={group.key} of={group} knowledge={knowledge} areMany={areMany} filter={filter} isOpenAtFirst={shown.length <= UNFOLDED_MAX || (at === 0 && group.alerts[0]!.isUndelivered)} />
         ))}
       </div>
       {shown.length > groupsMax && (
