@@ -45,7 +45,7 @@ fn has_one_scrape_per_interval(samples: &[ResultSample]) -> bool {
 }
 
 #[test]
-fn a_scrape_that_is_made_up_late_is_told_from_a_second_one() {
+fn a_late_scrape_is_not_counted_as_a_duplicate() {
     let is_right = |times: &[i64]| {
         has_one_scrape_per_interval(&times.iter().map(|time_ms| (*time_ms, 0.0)).collect::<Vec<_>>())
     };
