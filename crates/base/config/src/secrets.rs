@@ -51,7 +51,7 @@ fn is_placeholder(value: &str) -> bool {
 
 /// Returns the value of a target's label as it is shown. Both `__param_NAME` and the annotation that sets it hold a parameter.
 pub fn hide_in_label<'a>(name: &str, value: &'a str) -> Cow<'a, str> {
-    // Every label of every target comes here, and `contains` is several times as fast as `split_once`.
+    // Every label of every target comes here, and `split_once` prepares its search anew for each.
     let is_parameter = name.starts_with("__") && name.contains("_param_");
     match is_parameter.then(|| name.split_once("_param_")).flatten() {
         Some((_, parameter)) if is_secret_parameter(parameter, value) => HIDDEN.into(),
