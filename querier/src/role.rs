@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 
 use crate::admin::deletes::SeriesDeletes;
-use crate::admin::query_blocks;
+use crate::admin::query_blocks::QueryBlockSync;
 use crate::clusters::{ClusterList, ClusterSet, FanOutLimits, OwnCluster, QuerierMode};
 use crate::config::AdminApi;
 use crate::data_nodes::DataNodes;
@@ -110,8 +110,9 @@ impl QuerierRole {
             now_ms: TimestampMs::now,
         });
         queries.blocks().set_configured(config.norn.blocked_queries.as_deref().unwrap_or_default());
-        let deletes =
-            Arc::new(SeriesDeletes { views, now_ms: TimestampMs::now, orders: AtomicU64::default() });
+        let query_blocks = Arc::new(QueryBlockSync::new(Arc::clone(&session), Arc::clone(queries.blocks())));
+        let orders = AtomicU64::default();
+        let deletes = Arc::new(SeriesDeletes { views, query_blocks, now_ms: TimestampMs::now, orders });
         let queries = Arc::new(queries);
         let context = context.clone();
         let alarms = Arc::new(FiringAlarms::new(Arc::clone(&session), &config.status.external.url));
@@ -317,7 +318,7 @@ impl QuerierRole {
         if let Some(sender) = self.usage.clone() {
             self.context.spawn("usage", sender.run(self.context.shutdown()));
         }
-        let following = query_blocks::follow(Arc::clone(&self.session), self.block_list());
+        let following = Arc::clone(&self.deletes.query_blocks).follow();
         let shutdown = self.context.shutdown();
         self.context.spawn("blocked queries", async move {
             shutdown.run_until_cancelled(following).await;

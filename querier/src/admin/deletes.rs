@@ -31,7 +31,7 @@ use session::{KnownSession, LiveMembership, SessionError, WhenKnown};
 use storage::StorageError;
 use tonic::Request;
 
-use super::query_blocks;
+use super::query_blocks::{self, QueryBlockSync};
 use crate::data_nodes::DataNodes;
 use crate::local::view::ClusterViews;
 
@@ -47,6 +47,7 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(200);
 /// Implements the API's interface for deleting series and blocking queries.
 pub(crate) struct SeriesDeletes {
     pub(crate) views: Arc<WhenKnown<ClusterViews>>,
+    pub(crate) query_blocks: Arc<QueryBlockSync>,
     pub(crate) now_ms: fn() -> TimestampMs,
     /// How many orders this process has made.
     pub(crate) orders: AtomicU64,
@@ -236,7 +237,9 @@ impl Admin for SeriesDeletes {
             reason = block.reason,
             "query blocked"
         );
-        self.known(|state| state.query_blocks.contains(&block)).await.map(drop)
+        self.known(|state| state.query_blocks.contains(&block)).await?;
+        self.query_blocks.update().await;
+        Ok(())
     }
 
     async fn unblock_query(&self, key: [&str; 3]) -> Result<(), StorageError> {
@@ -255,7 +258,9 @@ impl Admin for SeriesDeletes {
         })
         .await?;
         tracing::info!(pattern, dashboard, panel, "query unblocked");
-        self.known(|state| !is_blocked(state)).await.map(drop)
+        self.known(|state| !is_blocked(state)).await?;
+        self.query_blocks.update().await;
+        Ok(())
     }
 
     fn deletes(&self) -> Result<Vec<DeleteStatus>, StorageError> {
