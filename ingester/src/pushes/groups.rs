@@ -44,6 +44,11 @@ impl PushedGroupsPort {
     async fn reserve(&self, push: &GroupPush) -> Option<String> {
         let state = self.feed.state();
         let has_limits = has_limits(&state);
+        let labels_bytes_max =
+            crate::control_group::settings::find_labels_limit(&self.session, self.labels_bytes_max);
+        if !has_limits && bound_labels_bytes(push) <= labels_bytes_max {
+            return None;
+        }
         let known: Vec<Arc<PushedGroup>> = state
             .pushed
             .iter()
@@ -58,8 +63,6 @@ impl PushedGroupsPort {
         let at_ms = push.at_ms;
         // A panic has been logged.
         let mut series = service::blocking(move || new_series(group, &known, at_ms)).await.ok()?;
-        let labels_bytes_max =
-            crate::control_group::settings::find_labels_limit(&self.session, self.labels_bytes_max);
         // Without limits on the number of series, a push need not wait for a shard unless it is likely to be refused.
         series.retain(|labels| has_limits || labels.as_bytes().len() > labels_bytes_max);
         if series.is_empty() {
@@ -114,6 +117,19 @@ fn has_limits(state: &ControlState) -> bool {
     *state.series_limits != SeriesLimits::default() || state.members.values().any(|member| member.heads_full)
 }
 
+/// Returns a size that the labels of no series of a push exceed, without parsing its samples.
+///
+/// A stored label has two lengths where a line has four signs. Only a label of more than 127 bytes has longer lengths, so they add
+/// less than a sixteenth. The margin is for the label `__name__`, and for the names of the series with the times of pushes.
+fn bound_labels_bytes(push: &GroupPush) -> usize {
+    const MARGIN_BYTES: usize = 64;
+    const LENGTHS_BYTES: usize = 6;
+    let lines = push.families.values().flat_map(|family| family.samples.lines());
+    let of_group = push.labels.iter().map(|(name, value)| name.len() + value.len() + LENGTHS_BYTES).sum();
+    let longest = lines.map(str::len).max().unwrap_or_default().max(of_group);
+    longest + longest / 16 + MARGIN_BYTES
+}
+
 /// Returns whether two groups can have a series in common: each gives its labels to all its series.
 fn may_share_series(one: &GroupLabels, other: &GroupLabels) -> bool {
     one.iter().all(|(name, value)| other.get(name).is_none_or(|other| other == value))
@@ -144,6 +160,28 @@ mod tests {
         let known = [Arc::new(group("x{job=\"a\"} 1\n"))];
         let series = new_series(group("x{job=\"a\"} 2\nx{job=\"a\",y=\"z\"} 3\n"), &known, TimestampMs(7));
         assert_eq!(series, [LabelSet::from_pairs([("__name__", "x"), ("job", "a"), ("y", "z")])]);
+    }
+
+    #[test]
+    fn no_series_has_larger_labels_than_the_bound() {
+        let long = "x".repeat(200);
+        let many = (0..300).map(|at| format!(",{long}{at}=\"{long}\"")).collect::<Vec<_>>().concat();
+        let of_many = format!("x{{job=\"a\"{many}}} 1\n");
+        for (job, samples) in [("a", ""), (long.as_str(), ""), ("a", "x{job=\"a\"} 1\n"), ("a", &of_many)] {
+            let family = PushedFamily { samples: samples.to_owned(), ..PushedFamily::default() };
+            let push = GroupPush {
+                labels: labels(&[("job", job)]),
+                families: [("x".to_owned(), family)].into(),
+                others: OtherFamilies::Kept,
+                at_ms: TimestampMs(7),
+            };
+            let bound = bound_labels_bytes(&push);
+            let group =
+                PushedGroup { labels: push.labels, families: push.families, ..PushedGroup::default() };
+            let series = new_series(group, &[], push.at_ms);
+            assert_eq!(series.len(), 2 + samples.lines().count());
+            assert!(series.iter().all(|labels| labels.as_bytes().len() <= bound), "{job} {samples}");
+        }
     }
 
     #[test]

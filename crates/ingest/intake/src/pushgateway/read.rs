@@ -150,19 +150,21 @@ pub(super) fn families(
                 }
                 let sent = parser.labels()?.build();
                 labels_bytes += sent.as_bytes().len();
+                let mut labels: Vec<_> = sent.iter().filter(|(name, _)| !group.contains_key(*name)).collect();
                 // The group's labels are the same in all series, so the others tell series apart.
-                let own = label_set(sent.iter().filter(|(name, _)| !group.contains_key(*name)));
-                let all = || label_set(own.iter().chain(added.iter().copied()));
-                let family = family_of(own.metric_name(), &families);
+                let own = if labels.len() == sent.len() { sent.clone() } else { label_set(&labels) };
+                labels.extend(&added);
+                labels.sort_unstable();
+                let family = family_of(sent.metric_name(), &families);
                 let is_kept = family != PUSH_TIME && family != PUSH_FAILURE_TIME;
                 let samples = &mut families.entry(family.to_owned()).or_default().samples;
                 if is_kept && let SampleValue::Float(value) = sample.value {
                     let before = samples.len();
-                    scrape::write::sample_line(samples, all().iter(), value, None);
+                    scrape::write::sample_line(samples, labels.iter().copied(), value, None);
                     samples_bytes += samples.len() - before;
                 }
-                if !series.insert(own.clone()) {
-                    failure.get_or_insert_with(|| InvalidMetrics::RepeatedSeries(all()));
+                if !series.insert(own) {
+                    failure.get_or_insert_with(|| InvalidMetrics::RepeatedSeries(label_set(&labels)));
                 }
             }
         }
@@ -190,10 +192,8 @@ fn find_exceeded_limit(samples_bytes: usize, labels_bytes: usize) -> Option<Read
     (labels_bytes > LABELS_BYTES_MAX).then_some(ReadError::LabelsTooLarge)
 }
 
-fn label_set<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> LabelSet {
-    let mut labels: Vec<(&str, &str)> = labels.collect();
-    labels.sort_unstable();
-    LabelSet::from_sorted(labels).expect("each name is there once, and no text is empty")
+fn label_set(sorted: &[(&str, &str)]) -> LabelSet {
+    LabelSet::from_sorted(sorted.iter().copied()).expect("each name is there once, and no text is empty")
 }
 
 /// Returns the family that a series belongs to.
