@@ -13,6 +13,7 @@ use proto::rules::{
 };
 use tonic::{Request, Response, Status};
 
+use crate::alerting::expand::FAILURE_PREFIX;
 use crate::groups::GroupWorkers;
 use crate::senders::{AlertSenders, KnownAlertmanagers};
 use crate::status::{AlertCounts, GroupStatus, RuleStatus};
@@ -115,6 +116,7 @@ fn rule_to_wire(status: RuleStatus, request: &GroupsRequest) -> WireRule {
     let reported = WireRule {
         last_hold: last_hold.map(hold_to_wire),
         held_alerts: status.list_holds().count() as u64,
+        template_error: find_template_error(&status.alerts).unwrap_or_default(),
         query: status.query,
         health: status.health.as_str().to_owned(),
         last_error: status.last_error,
@@ -140,6 +142,16 @@ fn rule_to_wire(status: RuleStatus, request: &GroupsRequest) -> WireRule {
             ..reported
         },
     }
+}
+
+/// Returns the first label or annotation whose template has failed, with the cause.
+fn find_template_error(alerts: &[(LabelSet, RuleAlert)]) -> Option<String> {
+    alerts.iter().find_map(|(labels, alert)| {
+        let annotations = alert.annotations.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+        labels.iter().chain(annotations).find_map(|(name, text)| {
+            Some(format!("{name}: {}", text.strip_prefix(FAILURE_PREFIX)?.strip_suffix('>')?))
+        })
+    })
 }
 
 /// Returns a rule with nothing but the alerts that a request asks for, and the numbers of those that are left out.

@@ -41,7 +41,7 @@ pub async fn check_discovery(config: ScrapeConfig, timeout: Duration) -> (Vec<Ch
         match discoveries.found(discovery) {
             FoundTargets::Groups(found) => {
                 groups.extend(found.iter().cloned());
-                failed += usize::from(discoveries.health(discovery).is_failing);
+                failed += usize::from(discoveries.health(discovery).failure.is_some());
             }
             FoundTargets::Waiting => failed += 1,
         }

@@ -16,12 +16,12 @@ use crate::target_list::{ListMaker, TargetList};
 const GATHER_PAUSE: Duration = Duration::from_secs(1);
 
 /// How the discovery of a job goes.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct JobHealth {
     /// How many of its sources have never answered in full.
     pub(crate) missing_sources: u32,
-    /// Whether the last search of a source failed.
-    pub(crate) is_failing: bool,
+    /// Why the last search failed, for the first source that has a failure.
+    pub(crate) failure: Option<Arc<str>>,
     /// The longest time between two searches of a source.
     pub(crate) refresh_interval: Duration,
 }
@@ -83,12 +83,12 @@ fn health_of_jobs(
         for source in &job.discoveries {
             let of_source = discoveries.health(source);
             health.missing_sources += u32::from(!of_source.has_succeeded);
-            health.is_failing |= of_source.is_failing;
+            health.failure = health.failure.or(of_source.failure);
             health.refresh_interval = health.refresh_interval.max(of_source.refresh_interval);
             is_waiting |= matches!(discoveries.found(source), FoundTargets::Waiting);
         }
         let kept = before.get(&job.job_name).filter(|_| is_waiting);
-        all.insert(job.job_name.clone(), kept.copied().unwrap_or(health));
+        all.insert(job.job_name.clone(), kept.cloned().unwrap_or(health));
     }
     all
 }

@@ -350,7 +350,7 @@ fn count_targets(metrics: &ScraperMetrics, targets: &TargetList, owned: &HashMap
 /// not needed here.
 fn awaits_discovery(ownership: &TargetOwnership, targets: &TargetList) -> bool {
     let mut searching =
-        targets.health.iter().filter(|(_, health)| health.missing_sources > 0 && !health.is_failing);
+        targets.health.iter().filter(|(_, health)| health.missing_sources > 0 && health.failure.is_none());
     !targets.has_all_jobs || searching.any(|(job, health)| !ownership.is_behind(job, health.missing_sources))
 }
 

@@ -26,8 +26,22 @@ pub(crate) struct TargetList {
     pub(crate) jobs: Vec<(Arc<ScrapeConfig>, usize)>,
     /// How the discovery of each job goes, by its name.
     pub(crate) health: BTreeMap<String, JobHealth>,
+    /// Why targets of a job are invalid, by its name.
+    pub(crate) invalid: BTreeMap<String, String>,
     /// Whether the configuration and the operator's resources have been read.
     pub(crate) has_all_jobs: bool,
+}
+
+impl TargetList {
+    /// Returns why a job may lack targets.
+    pub(crate) fn describe_problems(&self, job: &str) -> Option<String> {
+        let failure = self.health.get(job).and_then(|health| health.failure.as_ref());
+        let failure = failure.map(|reason| format!("discovery fails: {reason}"));
+        failure
+            .into_iter()
+            .chain(self.invalid.get(job).cloned())
+            .reduce(|one, other| format!("{one}; {other}"))
+    }
 }
 
 /// Creates lists, and keeps the targets of unchanged groups.
@@ -110,6 +124,18 @@ impl JobTargets {
         targets
     }
 
+    fn describe_invalid(&self) -> Option<String> {
+        let mut reasons = self.populated().filter_map(|one| match one {
+            PopulatedTarget::Faulty(reason) => Some(reason),
+            PopulatedTarget::Target(_) | PopulatedTarget::Dropped(_) => None,
+        });
+        let first = reasons.next()?;
+        Some(match reasons.count() {
+            0 => format!("an invalid target is ignored: {first}"),
+            more => format!("{} invalid targets are ignored; the first: {first}", more + 1),
+        })
+    }
+
     fn add_to(&self, list: &mut TargetList) {
         let config = &self.job.config;
         let dropped = self.populated().filter_map(|one| match one {
@@ -120,7 +146,14 @@ impl JobTargets {
             0 => usize::MAX,
             kept => usize::try_from(kept).unwrap_or(usize::MAX),
         };
-        list.dropped.extend(dropped.take(dropped_max).cloned());
+        let mark = |(at, target): (usize, &DiscardedTarget)| DiscardedTarget {
+            is_listed: at < dropped_max,
+            ..target.clone()
+        };
+        list.dropped.extend(dropped.enumerate().map(mark));
+        if let Some(problem) = self.describe_invalid() {
+            list.invalid.insert(config.job_name.clone(), problem);
+        }
         list.targets.extend_from_slice(&self.placed);
         list.jobs.push((config.clone(), self.groups.iter().map(|group| group.len()).sum()));
     }
@@ -275,6 +308,7 @@ scrape_configs:
 "#,
         );
         assert_eq!(urls(&list), Vec::<String>::new());
+        assert_eq!(list.describe_problems("a").as_deref(), Some("an invalid target is ignored: no address"));
     }
 
     #[test]
@@ -286,11 +320,13 @@ scrape_configs:
     }
 
     #[test]
-    fn dropped_targets_are_remembered_within_the_limit() {
+    fn dropped_targets_beyond_the_limit_are_only_counted() {
         let drop = "relabel_configs: [{action: drop}], static_configs: [{targets: ['a:1', 'b:1', 'c:1']}]";
         let all = list(&format!("scrape_configs: [{{job_name: a, {drop}}}]"));
         let few = list(&format!("scrape_configs: [{{job_name: a, keep_dropped_targets: 2, {drop}}}]"));
-        assert_eq!((all.dropped.len(), few.dropped.len()), (3, 2));
+        let listed =
+            |list: &TargetList| list.dropped.iter().map(|target| target.is_listed).collect::<Vec<_>>();
+        assert_eq!((listed(&all), listed(&few)), (vec![true; 3], vec![true, true, false]));
     }
 
     #[test]

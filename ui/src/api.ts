@@ -185,6 +185,8 @@ export interface Targets {
   activeTargets: Target[];
   droppedTargets: { discoveredLabels: Labels; scrapePool: string }[];
   droppedTargetCounts: Record<string, number>;
+  /** Why jobs of the own cluster may lack targets. */
+  scrapePoolErrors?: Record<string, string>;
 }
 
 export interface Replica {
@@ -383,6 +385,7 @@ export interface Rule {
   /** Of its last evaluation. */
   warnings?: string[];
   /** The metrics that it names, and that have no series. */
+  templateError?: string;
   missingMetrics?: string[];
   lastEvaluation: string;
   evaluationTime: number;

@@ -1,14 +1,14 @@
-// The resources of prometheus-operator that Norn skips, and the jobs without targets.
+// The resources of prometheus-operator that Norn skips, and the jobs that lack targets.
 
 import { RunbookLink, type RulesAndAlarms } from './alarms';
-import { useApi } from './api';
+import { type Targets, useApi } from './api';
 import { useClusters } from './clusters/known';
 import { count, plural } from './format';
 import { Card, Long, More, Notice } from './parts';
 
 const EVERY_MS = 10_000;
 const ALARM = 'NornConfigurationRejected';
-/** How many resources are listed without a click. */
+/** How many causes are listed without a click. */
 const UNFOLDED_MAX = 5;
 
 export const MONITOR_KINDS = ['ServiceMonitor', 'PodMonitor', 'Probe', 'ScrapeConfig'];
@@ -24,6 +24,29 @@ export function RejectedResources({ kinds }: { kinds: string[] }) {
       .map(({ annotations }) => `${areMany && cluster ? `In ${cluster.name}: ` : ''}${annotations.description ?? ''}`),
   );
   if (rejected.length === 0) return null;
+  return (
+    <Notice tone="warn" title={`${plural(rejected.length, 'resource is', 'resources are')} rejected, wholly or in part`}>
+      <Causes of={rejected} />
+      <div>
+        Correct each one and apply it again; it leaves this list two minutes later.
+        {kinds.includes('PrometheusRule') && ' norn check rules checks the manifest of a PrometheusRule.'} <RunbookLink name={ALARM} />
+      </div>
+    </Notice>
+  );
+}
+
+/** The jobs whose discovery fails or finds invalid targets. */
+export function FailingJobs({ of }: { of: Targets | undefined }) {
+  const errors = Object.entries(of?.scrapePoolErrors ?? {});
+  if (errors.length === 0) return null;
+  return (
+    <Notice tone="bad" title={`${plural(errors.length, 'job')} may lack targets`}>
+      <Causes of={errors.map(([job, error]) => `${job}: ${error}`)} />
+    </Notice>
+  );
+}
+
+function Causes({ of }: { of: string[] }) {
   const list = (texts: string[]) =>
     texts.map((text) => (
       <div key={text} className="wraps">
@@ -31,14 +54,10 @@ export function RejectedResources({ kinds }: { kinds: string[] }) {
       </div>
     ));
   return (
-    <Notice tone="warn" title={`${plural(rejected.length, 'resource is', 'resources are')} rejected, wholly or in part`}>
-      {list(rejected.slice(0, UNFOLDED_MAX))}
-      {rejected.length > UNFOLDED_MAX && <More title="The others">{() => list(rejected.slice(UNFOLDED_MAX))}</More>}
-      <div>
-        Correct each one and apply it again; it leaves this list two minutes later.
-        {kinds.includes('PrometheusRule') && ' norn check rules checks the manifest of a PrometheusRule.'} <RunbookLink name={ALARM} />
-      </div>
-    </Notice>
+    <>
+      {list(of.slice(0, UNFOLDED_MAX))}
+      {of.length > UNFOLDED_MAX && <More title="The others">{() => list(of.slice(UNFOLDED_MAX))}</More>}
+    </>
   );
 }
 

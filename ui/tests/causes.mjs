@@ -14,14 +14,15 @@ async function reload(text) {
   return (await fetch(`${norn}/-/reload`, { method: 'POST' })).ok;
 }
 
-await api('v2/alerts', [alert({ alertname: 'Unsent' }), alert({ alertname: 'AtNight' })]);
+await api('v2/alerts', [alert({ alertname: 'Unsent' }), alert({ alertname: 'AtNight' }), alert({ alertname: 'OffHours' })]);
 await push('ALERTS', range(30).map((minute) => [{ alertname: 'BackupFailed', alertstate: 'firing', host: 'db1' }, 1, 9 * HOUR_MS - minute * 60_000]));
 
 await playOnBothDevices({
   async 'see why an alert is not sent'(page, look, device) {
     await open(page, 'alerts', { state: 'muted' });
     await rowsOf(page, 'Alerts of AtNight').getByText('by always').waitFor();
-    assert.equal(await page.locator('.alert-group').count(), 1);
+    await rowsOf(page, 'Alerts of OffHours').getByText('outside long-ago').waitFor();
+    assert.equal(await page.locator('.alert-group').count(), 2);
     await open(page, 'alerts', { filter: 'alertname=Unsent' });
     await rowsOf(page, 'Alerts of Unsent').getByText(/a template failed: .*missing/).waitFor();
     await look('template');
@@ -45,9 +46,32 @@ await playOnBothDevices({
     assert.ok(!(await reload('global: [')));
     await open(page, 'config');
     await page.getByText('The last reload failed').waitFor();
+    await page.getByText(/norn\.yml.*line 1/).waitFor();
     await page.getByRole('note').filter({ hasText: /retention.* is not in force/ }).waitFor();
     await look('config');
     assert.ok(await reload(config));
+  },
+
+  async 'see why a job lacks targets, and which template of a rule fails'(page, look) {
+    const rules = `${process.env.CONFIG_FILE}.rules`;
+    writeFileSync(rules, `groups: [{name: broken, rules: [{alert: Garbled, expr: vector(1), annotations: {summary: '{{ humanize "text" }}'}}]}]`);
+    const jobs = `
+  - { job_name: absent, http_sd_configs: [{ url: "${norn}/no-such-list" }] }
+  - { job_name: nameless, static_configs: [{ targets: [a] }], relabel_configs: [{ target_label: __address__, replacement: "" }] }
+`;
+    assert.ok(await reload(config.replace('[rules.yml]', `[rules.yml, ${JSON.stringify(rules)}]`) + jobs));
+    for (const path of ['targets', 'service-discovery']) {
+      await open(page, path);
+      await page.getByText(/^absent: discovery fails: .*404/).waitFor();
+      await page.getByText('nameless: an invalid target is ignored: no address').waitFor();
+    }
+    await look('failing-jobs');
+    await open(page, 'rules', { filter: 'Garbled' });
+    await rowsOf(page, 'Rules of broken').filter({ hasText: 'template fails' }).getByText(/^summary: error executing template/).waitFor();
+    assert.ok(await reload(config));
+    await open(page, 'targets');
+    await page.getByRole('link', { name: 'Graph of up' }).waitFor();
+    await page.getByText('may lack targets').waitFor({ state: 'detached' });
   },
 
   async 'see what fired last night, and is quiet now'(page, look) {

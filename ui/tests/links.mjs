@@ -84,7 +84,7 @@ await playOnBothDevices({
   },
 
   async 'follow links to what they mean'(page) {
-    await open(page, 'targets');
+    await open(page, 'targets/');
     await page.getByRole('link', { name: 'Graph of up' }).click();
     await drawn(page).filter({ hasText: 'env="prod-eu"' }).waitFor();
     await open(page, 'cardinality', { since: 'none' });

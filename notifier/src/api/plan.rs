@@ -87,6 +87,7 @@ async fn write_plan(
             "failures": failures.get(&key).cloned().unwrap_or_default(),
             "templateErrors": template_errors.get(&key).cloned().unwrap_or_default(),
             "mutedBy": group.muted_by,
+            "outsideActiveTimes": group.is_outside_active_times,
             "lastLookAt": group.flushed_at.map(time),
             "nextLookAt": time(group.next_flush),
         }));

@@ -205,6 +205,7 @@ fn rule_from_wire(rule: wire::Rule, alerts: AlertList) -> Rule {
         labels: rule.labels.into_iter().collect(),
         health: rule.health,
         last_error: rule.last_error,
+        template_error: rule.template_error,
         blind_spots: BlindSpots {
             warnings: rule.warnings,
             missing_metrics: rule.missing_metrics,

@@ -83,6 +83,7 @@ impl ScrapersPort {
                     active.extend(response.active);
                     rest.dropped.extend(response.dropped.into_iter().filter_map(dropped));
                     rest.add_unlisted(response.unlisted_dropped);
+                    rest.pool_errors.extend(response.pool_errors);
                     if response.is_cut {
                         let remedy = if filter.scrape_pool.is_empty() {
                             "ask for one scrapePool"

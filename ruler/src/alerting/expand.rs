@@ -35,6 +35,9 @@ const QUERIES_MAX: usize = 10_000;
 const DEFINITIONS: &str = "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}\
                            {{$externalURL := .ExternalURL}}{{$value := .Value}}";
 
+/// The beginning of the text that a failed template expands to.
+pub(crate) const FAILURE_PREFIX: &str = "<error expanding template: ";
+
 /// The context of all templates of a rule at one evaluation.
 pub(crate) struct TemplateExpander {
     pub(crate) rule: AlertingRule,
@@ -230,7 +233,7 @@ impl TemplateExpander {
         self.metrics.failures.inc();
         warn!(rule = self.rule.alert, error = reason, "expanding a template of an alerting rule failed");
         let name = self.template_name();
-        Ok(format!("<error expanding template: error executing template {name}: {reason}>"))
+        Ok(format!("{FAILURE_PREFIX}error executing template {name}: {reason}>"))
     }
 }
 

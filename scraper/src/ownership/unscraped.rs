@@ -110,9 +110,9 @@ impl UnscrapedCheck {
         let before = std::mem::take(&mut self.since);
         let mut overdue = Vec::new();
         for target in unscraped {
-            let health = list.health.get(&target.job.job_name).copied().unwrap_or_default();
+            let health = list.health.get(&target.job.job_name).cloned().unwrap_or_default();
             // This list may be the outdated one, with targets that are gone.
-            if health.is_failing {
+            if health.failure.is_some() {
                 continue;
             }
             let since = before.get(&target.placement).copied().unwrap_or(now);

@@ -177,9 +177,12 @@ impl ScrapeService {
         // Every job has a count, as in Prometheus, so that one without targets shows.
         let targets = self.targets.borrow().clone();
         let pools = targets.jobs.iter().map(|(job, _)| job.job_name.as_str()).filter(|pool| is_in_pool(pool));
+        let describe = |pool: &str| Some((pool.to_owned(), targets.describe_problems(pool)?));
+        response.pool_errors = pools.clone().filter_map(describe).collect();
         let mut unlisted: HashMap<&str, u64> = pools.map(|pool| (pool, 0)).collect();
         for target in displayed.dropped.iter().filter(|target| is_in_pool(&target.job.job_name)) {
-            let is_wanted = request.dropped_limit.is_none_or(|limit| (response.dropped.len() as u64) < limit);
+            let is_wanted = target.is_listed
+                && request.dropped_limit.is_none_or(|limit| (response.dropped.len() as u64) < limit);
             if is_wanted && listed_bytes < listed_bytes_max {
                 let labels = hide_secrets(&target.discovered());
                 listed_bytes += labels.as_bytes().len();

@@ -80,6 +80,8 @@ pub(crate) struct DiscardedTarget {
     pub(crate) origin: TargetOrigin,
     /// Hash of the discovered labels, equal on all scrapers.
     pub(crate) identity: u64,
+    /// Beyond `keep_dropped_targets`, a target is only counted.
+    pub(crate) is_listed: bool,
 }
 
 impl DiscardedTarget {
@@ -141,7 +143,12 @@ fn populate(job: &ScrapeJob, origin: TargetOrigin) -> Result<PopulatedTarget, In
     let discovered = labels.build();
     if relabel(&mut labels, &config.relabel) == RelabelResult::Drop {
         let identity = discovered.stable_hash();
-        return Ok(PopulatedTarget::Dropped(DiscardedTarget { job: config.clone(), origin, identity }));
+        return Ok(PopulatedTarget::Dropped(DiscardedTarget {
+            job: config.clone(),
+            origin,
+            identity,
+            is_listed: true,
+        }));
     }
     let address = labels.get(ADDRESS).to_owned();
     if address.is_empty() {

@@ -444,6 +444,26 @@ async fn a_job_with_too_many_new_targets_waits_alone_until_there_is_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_scraper_counts_all_dropped_targets_and_says_why_a_discovery_fails() {
+    let cluster = ScraperCluster::start();
+    let address = &HttpTarget::start(TargetPage::text("no list of targets")).await.address;
+    let jobs = jobs(&format!(
+        "scrape_configs: [{{job_name: a, http_sd_configs: [{{url: 'http://{address}/'}}]}}, {{job_name: b, keep_dropped_targets: 2, \
+         static_configs: [{{targets: [a, b, c, d, e]}}], relabel_configs: [{{action: drop}}]}}]"
+    ));
+    let running = cluster.scraper_with("scraper-0", ScraperConfig::new(jobs), WriterConfig::default()).await;
+    until("both jobs", async || {
+        let list = cluster.targets(&running).await;
+        !list.pool_errors.is_empty() && !list.dropped.is_empty()
+    })
+    .await;
+    let list = cluster.targets(&running).await;
+    assert_eq!((list.dropped.len(), list.unlisted_dropped["b"]), (2, 3));
+    assert_eq!(Vec::from_iter(list.pool_errors.keys()), ["a"]);
+    assert!(list.pool_errors["a"].starts_with("discovery fails: "), "{:?}", list.pool_errors);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_scraper_lists_the_targets_that_are_asked_for_and_counts_the_other_dropped_ones() {
     let cluster = ScraperCluster::start();
     let address = &HttpTarget::start(TargetPage::text("")).await.address;

@@ -64,6 +64,8 @@ export interface PlannedGroup {
   key: string;
   receiver: string;
   mutedBy: string[];
+  /** Whether those are the times in which the route is active. */
+  outsideActiveTimes?: boolean;
   lastLookAt: string | null;
   nextLookAt: string;
   failures: Failure[];
@@ -118,13 +120,13 @@ export async function saveSilence(draft: SilenceDraft): Promise<void> {
 }
 
 /** Asks again and again, unless there is no Alertmanager here. */
-export function useV2<T>(path: string, isWanted = true): UseQueryResult<T> {
+export function useV2<T>(path: string, isWanted = true, everyMs = EVERY_MS): UseQueryResult<T> {
   return useQuery({
     queryKey: ['v2', path],
     queryFn: ({ signal }) => askV2<T>(path, { signal }),
     enabled: isWanted,
     placeholderData: keepPreviousData,
-    refetchInterval: (query) => (isMissing(query.state.error) ? false : EVERY_MS),
+    refetchInterval: (query) => (isMissing(query.state.error) ? false : everyMs),
   });
 }
 

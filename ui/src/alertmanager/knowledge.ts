@@ -78,11 +78,11 @@ function withStatus(fate: Fate, { silencedBy, inhibitedBy }: KnownAlert['status'
 }
 
 /** `knowledge` is missing where this server has no Alertmanager, and while `isPending`. */
-export function useKnowledge(limit: number | undefined): { knowledge: Knowledge | undefined; isPending: boolean; error: unknown } {
+export function useKnowledge(limit: number | undefined, everyMs?: number): { knowledge: Knowledge | undefined; isPending: boolean; error: unknown } {
   const query = limit === undefined ? '' : `?alert_limit=${limit}`;
-  const alerts = useV2<KnownAlert[]>(`alerts${query}`);
+  const alerts = useV2<KnownAlert[]>(`alerts${query}`, true, everyMs);
   const isThere = alerts.data !== undefined;
-  const plan = useV2<Plan>(`alerts/plan${query}`, isThere);
+  const plan = useV2<Plan>(`alerts/plan${query}`, isThere, everyMs);
   const silences = useV2<Silence[]>('silences', isThere);
   const error = alerts.error ?? plan.error ?? silences.error;
   const knowledge = useMemo(() => alerts.data && plan.data && silences.data && new Knowledge(alerts.data, plan.data, silences.data), [alerts.data, plan.data, silences.data]);

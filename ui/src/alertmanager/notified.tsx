@@ -13,7 +13,7 @@ export function Notified({ name, known, knowledge }: { name: string; known: Know
     <div key={group.key + group.receiver} style={{ marginBottom: 4 }}>
       {group.receiver} {hasFailed ? <Pill tone="bad">failed</Pill> : <Pill tone={TONES[fate.state]}>{isAcknowledged(fate, knowledge) ? 'acknowledged' : NAMES[fate.state]}</Pill>}
       <div className="reason">
-        {hasFailed ? <Failures group={group} /> : <Reason fate={fate} mutedBy={group.mutedBy} nextMs={Date.parse(group.nextLookAt)} knowledge={knowledge} />}
+        {hasFailed ? <Failures group={group} /> : <Reason fate={fate} group={group} knowledge={knowledge} />}
         {group.templateErrors.map(({ integration, error }) => (
           <div key={integration + error} className="bad-text">
             {integration}: a template failed: <Long text={error} />
@@ -55,7 +55,8 @@ const NAMES: Record<Fate['state'], string> = {
   'nobody to tell': 'not notified',
 };
 
-function Reason({ fate, mutedBy, nextMs, knowledge }: { fate: Fate; mutedBy: string[]; nextMs: number; knowledge: Knowledge }) {
+function Reason({ fate, group, knowledge }: { fate: Fate; group: PlannedGroup; knowledge: Knowledge }) {
+  const nextMs = Date.parse(group.nextLookAt);
   switch (fate.state) {
     case 'told':
       return <>next check {soon(nextMs)}</>;
@@ -78,7 +79,7 @@ function Reason({ fate, mutedBy, nextMs, knowledge }: { fate: Fate; mutedBy: str
     case 'muted':
       return (
         <>
-          by {mutedBy.join(', ')}, next check {soon(nextMs)}
+          {group.outsideActiveTimes ? 'outside' : 'by'} {group.mutedBy.join(', ')}, next check {soon(nextMs)}
         </>
       );
     case 'nobody to tell':

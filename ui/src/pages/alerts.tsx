@@ -17,11 +17,13 @@ import { useApi } from '../api';
 import { LinksThere, otherClusters } from '../clusters/elsewhere';
 import { useClusters, useIsOwnChosen, useOwnAmongMany } from '../clusters/known';
 import { FilterField, FilterSelect, isChosen, useFilter } from '../filter';
-import { count, plural } from '../format';
+import { count, duration, plural } from '../format';
 import { Answered, Card, Empty, Fault, Loading, Notice, Page, Pill, reveal, Stats } from '../parts';
 import { RejectedResources } from '../resources';
 
 const EVERY_MS = 5000;
+/** With more alerts than this for each second between refreshes, the page refreshes less often. */
+const LOADED_PER_SECOND_MAX = 2000;
 /** How many groups are listed at first. */
 const GROUPS = 50;
 /** With more groups than this, they are folded; only the first is not, if it is undelivered. */
@@ -66,11 +68,16 @@ function Present() {
   const params = new URLSearchParams(useLocation().search);
   const [, setAll] = useAddressField('all');
   const limit = LOADS_ALL.some((name) => params.get(name)) ? undefined : ALERT_LIMIT;
-  const answer = useApi<RulesAndAlarms>('rules', { type: 'alert', ...(limit && { alert_limit: String(limit) }) }, EVERY_MS);
-  const { knowledge, isPending, error } = useKnowledge(limit);
+  const [everyMs, setEveryMs] = useState(EVERY_MS);
+  const answer = useApi<RulesAndAlarms>('rules', { type: 'alert', ...(limit && { alert_limit: String(limit) }) }, everyMs);
+  const { knowledge, isPending, error } = useKnowledge(limit, everyMs);
+  const ofRules = answer.data?.data.groups.flatMap(({ rules }) => rules).reduce((sum, { alerts }) => sum + (alerts?.length ?? 0), 0) ?? 0;
+  const wantedMs = Math.max(EVERY_MS, Math.ceil(Math.max(ofRules, knowledge?.alerts.length ?? 0) / LOADED_PER_SECOND_MAX) * 1000);
+  if (wantedMs !== everyMs) setEveryMs(wantedMs);
   return (
     <Page title="Alerts" aside={<Link to="/alerts?history=1d">What fired before</Link>}>
       <FailedNotifications />
+      {everyMs > EVERY_MS && <p className="aside">With this many alerts loaded, the page refreshes every {duration(everyMs)}.</p>}
       <RejectedResources kinds={['PrometheusRule', 'AlertmanagerConfig']} />
       {error ? <Fault error={error} title="Notification status is unavailable" /> : null}
       <Answered of={answer}>{(listed) => (isPending ? <Loading /> : <Overview listed={listed} knowledge={knowledge} onLoadAll={() => setAll('1')} />)}</Answered>

@@ -3,16 +3,15 @@
 import { Button } from '@mantine/core';
 import { useState } from 'react';
 
-import { AlarmNotices } from '../alarms';
 import { useApi } from '../api';
 import { time } from '../format';
-import { Answered, Card, Empty, Notice, Page, Yaml } from '../parts';
+import { Answered, Card, Empty, Long, Notice, Page, Yaml } from '../parts';
 import { copy } from '../query/export';
 
 const EVERY_MS = 10_000;
 
 export default function ConfigPage() {
-  const config = useApi<{ yaml: string; notApplied?: { key: string; message: string }[] }>('status/config', {}, EVERY_MS);
+  const config = useApi<{ yaml: string; reloadError?: string; notApplied?: { key: string; message: string }[] }>('status/config', {}, EVERY_MS);
   const runtime = useApi<{ reloadConfigSuccess: boolean; lastConfigTime: string }>('status/runtimeinfo', {}, EVERY_MS).data?.data;
   const [said, setSaid] = useState('');
   const text = config.data?.data.yaml;
@@ -27,12 +26,12 @@ export default function ConfigPage() {
   return (
     <Page title="Configuration" aside={copying}>
       {runtime?.reloadConfigSuccess === false && (
-        <>
-          <Notice tone="bad" title="The last reload failed">
-            The configuration below is that of {time(Date.parse(runtime.lastConfigTime))}, and still in force. The log has the cause.
-          </Notice>
-          <AlarmNotices names={['NornConfigurationRejected']} />
-        </>
+        <Notice tone="bad" title="The last reload failed">
+          The configuration below is that of {time(Date.parse(runtime.lastConfigTime))}, and still in force.
+          <div className="mono wraps">
+            <Long text={config.data?.data.reloadError ?? ''} />
+          </div>
+        </Notice>
       )}
       {config.data?.data.notApplied?.map(({ key, message }) => (
         <Notice key={key + message} tone="warn" title={`${key} is not in force`}>

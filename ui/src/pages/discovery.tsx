@@ -8,7 +8,7 @@ import { useClusters, useOwnAmongMany, useOwnLabels } from '../clusters/known';
 import { FilterField, FilterSelect, isChosen, useFilter } from '../filter';
 import { count, plural } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill } from '../parts';
-import { EmptyJobs, listEmptyJobs, MONITOR_KINDS, RejectedResources } from '../resources';
+import { EmptyJobs, FailingJobs, listEmptyJobs, MONITOR_KINDS, RejectedResources } from '../resources';
 
 const EVERY_MS = 15_000;
 /** How many dropped targets are loaded unless one job is chosen. Kubernetes can have hundreds of thousands. */
@@ -105,6 +105,7 @@ export default function DiscoveryPage() {
   return (
     <Page title="Service discovery">
       <RejectedResources kinds={MONITOR_KINDS} />
+      <FailingJobs of={targets.data?.data} />
       {job && (
         <div className="actions">
           <Button variant="default" onClick={() => setJob('')}>
@@ -122,7 +123,7 @@ export default function DiscoveryPage() {
           if (all.length === 0 && empty.length > 0) return <EmptyJobs jobs={empty} />;
           if (all.length === 0) return <Empty title="Nothing was discovered">Name targets under scrape_configs in the configuration file.</Empty>;
           const found = all.filter((one) => isChosen(one.labels ? 'active' : 'dropped', state) && [one.discovered, one.labels].some((labels) => labels && filter.matches({ ...(!one.isRemote && ownLabels), ...one.discovered, ...labels }, one.pool)));
-          const unloaded = job ? new Map<string, number>() : countUnloaded(told);
+          const unloaded = countUnloaded(told);
           const pools = [...new Set([...found.map((one) => one.pool), ...unloaded.keys()])].sort();
           return (
             <>
@@ -141,10 +142,12 @@ export default function DiscoveryPage() {
                     {rows.length > 0 && <DataTable key={`${job} ${found.length > ROWS}`} label={`Discovered for ${pool}`} rows={rows} {...(found.length > ROWS && { rowsAtFirst: Math.ceil((ROWS * rows.length) / found.length) })} columns={COLUMNS} id={(_, at) => String(at)} isWide />}
                     {unloaded.has(pool) && (
                       <div className="actions">
-                        {count(unloaded.get(pool)!)} more dropped, which the filter does not search.
-                        <Button size="compact-sm" variant="default" onClick={() => setJob(pool)}>
-                          Load this job
-                        </Button>
+                        {count(unloaded.get(pool)!)} more dropped, which the filter does not search.{job && !areMany && ' The job’s keep_dropped_targets limits the list.'}
+                        {!job && (
+                          <Button size="compact-sm" variant="default" onClick={() => setJob(pool)}>
+                            Load this job
+                          </Button>
+                        )}
                       </div>
                     )}
                   </Card>

@@ -8,7 +8,7 @@ import { useOwnAmongMany, useOwnLabels } from '../clusters/known';
 import { FilterField, FilterSelect, isChosen, useFilter } from '../filter';
 import { ago, count, quoted, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill, Yaml } from '../parts';
-import { EmptyJobs, listEmptyJobs, MONITOR_KINDS, RejectedResources } from '../resources';
+import { EmptyJobs, FailingJobs, listEmptyJobs, MONITOR_KINDS, RejectedResources } from '../resources';
 
 const EVERY_MS = 5000;
 /** With more targets than this, the jobs share that many rows at first. Targets that are down come first. */
@@ -65,6 +65,7 @@ export default function TargetsPage() {
   return (
     <Page title="Targets">
       <RejectedResources kinds={MONITOR_KINDS} />
+      <FailingJobs of={targets.data?.data} />
       <Answered of={targets}>
         {({ activeTargets, droppedTargetCounts }) => {
           // The targets of other clusters come with their external labels.

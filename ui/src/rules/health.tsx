@@ -9,19 +9,20 @@ const STATES: Record<string, 'good' | 'warn' | 'bad'> = { inactive: 'good', pend
 /** The worst first. */
 export const HEALTHS = [
   { value: 'err', label: 'failing', tone: 'bad' },
+  { value: 'template', label: 'template fails', tone: 'warn' },
   { value: 'blind', label: 'blind', tone: 'warn' },
   { value: 'unknown', label: 'not evaluated', tone: 'warn' },
   { value: 'ok', label: 'ok', tone: 'good' },
 ] as const;
 
-/** The API calls a blind rule healthy, since Prometheus's clients know no other values. */
+/** The API calls a rule healthy that is blind or has a failing template, since Prometheus's clients know no other values. */
 export function findHealth(rule: Rule) {
-  const isBlind = rule.health !== 'err' && Boolean(rule.warnings ?? rule.missingMetrics);
-  return HEALTHS.find(({ value }) => value === (isBlind ? 'blind' : rule.health)) ?? HEALTHS[2];
+  const flaw = rule.templateError ? 'template' : (rule.warnings ?? rule.missingMetrics) && 'blind';
+  return HEALTHS.find(({ value }) => value === ((rule.health !== 'err' && flaw) || rule.health)) ?? HEALTHS[3];
 }
 
-/** Orders failing rules first, and blind ones next. The others keep their order. */
-export const rankRules = (rules: Rule[]) => rules.reduce((rank, rule) => Math.min(rank, HEALTHS.indexOf(findHealth(rule))), 2);
+/** Orders failing rules first, and those with flaws next. The others keep their order. */
+export const rankRules = (rules: Rule[]) => rules.reduce((rank, rule) => Math.min(rank, HEALTHS.indexOf(findHealth(rule))), 3);
 
 /** A rule that was not evaluated is not known to be inactive. */
 export function State({ of }: { of: Rule }) {
@@ -34,7 +35,7 @@ export function Problems({ of }: { of: Rule }) {
   return (
     <>
       {of.lastError && <div className="mono" style={{ color: 'var(--bad)' }}>{of.lastError}</div>}
-      {[...new Set([...missing, ...(of.warnings ?? [])])].map((text) => (
+      {[...new Set([...missing, ...(of.warnings ?? []), ...(of.templateError ? [of.templateError] : [])])].map((text) => (
         <div key={text} className="mono" style={{ color: 'var(--warn)' }}>{text}</div>
       ))}
       <HeldAlerts of={of} />

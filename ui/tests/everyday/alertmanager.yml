@@ -5,7 +5,10 @@ route:
   routes:
     - { matchers: [alertname="Unsent"], receiver: closed }
     - { matchers: [alertname="AtNight"], receiver: closed, mute_time_intervals: [always] }
-time_intervals: [{ name: always, time_intervals: [{ weekdays: ["sunday:saturday"] }] }]
+    - { matchers: [alertname="OffHours"], receiver: closed, active_time_intervals: [long-ago] }
+time_intervals:
+  - { name: always, time_intervals: [{ weekdays: ["sunday:saturday"] }] }
+  - { name: long-ago, time_intervals: [{ years: ["2001"] }] }
 inhibit_rules: [{ source_matchers: [alertname="Outage"], target_matchers: [alertname="Symptom"], equal: [device] }]
 receivers:
   - name: nobody

@@ -92,6 +92,8 @@ pub struct AlertGroup {
     pub alerts: Vec<GroupedAlert>,
     /// The time intervals that mute the group.
     pub muted_by: Vec<String>,
+    /// Whether those are the route's `active_time_intervals`, and the time is outside them.
+    pub is_outside_active_times: bool,
     /// When the group was last flushed.
     pub flushed_at: Option<TimestampMs>,
     /// When the group is flushed next.

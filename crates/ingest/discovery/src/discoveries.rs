@@ -64,7 +64,9 @@ impl DiscoverySet {
 
     /// Returns how the searches of a followed configuration go. Targets that are read afterwards are at least as new.
     pub fn health(&self, discovery: &DiscoveryConfig) -> DiscoveryHealth {
-        self.running.get(discovery).map_or_else(DiscoveryHealth::default, |running| *running.health.lock())
+        self.running
+            .get(discovery)
+            .map_or_else(DiscoveryHealth::default, |running| running.health.lock().clone())
     }
 
     /// Waits until the found targets or the health of a discoverer have changed since the last call. Cancel-safe.

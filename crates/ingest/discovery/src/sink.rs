@@ -10,6 +10,9 @@ use tracing::{info, warn};
 use crate::group::TargetGroup;
 use crate::metrics::{DiscoveryMetrics, MechanismLabel};
 
+/// How much of the cause of a failure is kept for the list of targets.
+const FAILURE_BYTES_MAX: usize = 1024;
+
 /// What a discoverer knows so far.
 #[derive(Clone, Debug, Default)]
 pub enum FoundTargets {
@@ -21,12 +24,12 @@ pub enum FoundTargets {
 }
 
 /// How the searches of a discoverer go.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiscoveryHealth {
     /// Whether a search has ever succeeded in all its parts.
     pub has_succeeded: bool,
-    /// Whether the last search failed, wholly or in part.
-    pub is_failing: bool,
+    /// Why the last search failed, wholly or in part.
+    pub failure: Option<Arc<str>>,
     /// The time between two searches; zero for a discoverer that is told of changes.
     pub refresh_interval: Duration,
 }
@@ -80,7 +83,7 @@ impl DiscovererOutput {
     }
 
     fn recovered(&mut self) {
-        if std::mem::replace(&mut self.health.lock().is_failing, false) {
+        if self.health.lock().failure.take().is_some() {
             self.changes.send_replace(());
             self.metrics.failing.get_or_create(&MechanismLabel { mechanism: self.mechanism }).dec();
             info!(mechanism = self.mechanism, place = self.description, "service discovery recovered");
@@ -121,7 +124,12 @@ impl DiscovererOutput {
     fn note_failure(&mut self, reason: &str) {
         let mechanism = MechanismLabel { mechanism: self.mechanism };
         self.metrics.failures.get_or_create(&mechanism).inc();
-        if !std::mem::replace(&mut self.health.lock().is_failing, true) {
+        let shown = &reason[..reason.floor_char_boundary(FAILURE_BYTES_MAX)];
+        let before = self.health.lock().failure.replace(shown.into());
+        if before.as_deref() != Some(shown) {
+            self.changes.send_replace(());
+        }
+        if before.is_none() {
             self.metrics.failing.get_or_create(&mechanism).inc();
             warn!(
                 mechanism = self.mechanism,
@@ -129,14 +137,13 @@ impl DiscovererOutput {
                 error = reason,
                 "service discovery failed; keeping the previous targets"
             );
-            self.changes.send_replace(());
         }
     }
 }
 
 impl Drop for DiscovererOutput {
     fn drop(&mut self) {
-        if self.health.lock().is_failing {
+        if self.health.lock().failure.is_some() {
             self.metrics.failing.get_or_create(&MechanismLabel { mechanism: self.mechanism }).dec();
         }
     }

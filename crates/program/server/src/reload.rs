@@ -153,7 +153,7 @@ pub(crate) fn prepare(
             "the configuration is invalid in a part that this role can run without; starting without it"
         );
         reloader.metrics.successful.set(0);
-        reloader.report.refused();
+        reloader.report.refused(error);
     }
     let handlers = if settings.lifecycle_api {
         let only = async || (StatusCode::METHOD_NOT_ALLOWED, "Only POST or PUT requests allowed");
@@ -352,8 +352,8 @@ impl ConfigReloader {
 
     fn failed(&mut self, error: anyhow::Error) -> ReloadResult {
         self.metrics.successful.set(0);
-        self.report.refused();
         let message = chain(&*error);
+        self.report.refused(&message);
         if self.error.as_ref() != Some(&message) {
             error!(error = message, "invalid configuration file; keeping the previous configuration");
             self.error = Some(message);

@@ -13,7 +13,7 @@
 mod asset;
 
 use asset::{Asset, respond};
-use axum::extract::{Path, RawQuery};
+use axum::extract::{OriginalUri, Path, RawQuery};
 use axum::response::{IntoResponse, Redirect, Response};
 use http::{HeaderMap, StatusCode};
 use route_table::{Access, Endpoint, Handlers, RouteTable, get};
@@ -52,7 +52,7 @@ pub fn routes() -> RouteTable {
         ("/favicon.svg", fixed("favicon.svg")),
         ("/LICENSES.txt", fixed("LICENSES.txt")),
     ];
-    let all = files.into_iter().chain(PAGES.map(|page| (page, fixed("index.html"))));
+    let all = files.into_iter().chain(PAGES.map(|page| (page, serve_page(page))));
     RouteTable::new(all.map(|(path, handlers)| Endpoint::new(Access::Read, path, "Web UI").serve(handlers)))
 }
 
@@ -62,6 +62,17 @@ async fn to_query(RawQuery(query): RawQuery) -> Redirect {
         Some(query) => Redirect::temporary(&format!("./query?{query}")),
         None => Redirect::temporary("./query"),
     }
+}
+
+/// Below a path with a slash at its end, the page would look for its files one folder too deep.
+fn serve_page(path: &'static str) -> Handlers {
+    get(async move |OriginalUri(given): OriginalUri, headers: HeaderMap| {
+        if !given.path().ends_with('/') {
+            return file("index.html", &headers);
+        }
+        let query = given.query().map(|query| format!("?{query}")).unwrap_or_default();
+        Redirect::temporary(&format!("..{path}{query}")).into_response()
+    })
 }
 
 /// Always answers with one file.

@@ -63,10 +63,9 @@ impl<'a> GroupDraft<'a> {
         let steps = (look.now - first).div_euclid(route.group_interval_ms);
         let flushed_at = (steps >= 0).then(|| first + steps * route.group_interval_ms);
         let next_flush = flushed_at.map_or(first, |at| at.saturating_add(route.group_interval_ms));
-        let mut muted_by = muted_by(look, route, look.now);
-        if let Some(at) = flushed_at.filter(|_| muted_by.is_empty()) {
-            muted_by = self::muted_by(look, route, at);
-        }
+        let mut times = [Some(look.now), flushed_at].into_iter().flatten();
+        let (muted_by, is_outside_active_times) =
+            times.find_map(|at| find_muting(look, route, at)).unwrap_or_default();
         let group = AlertGroup {
             route: route_index,
             receiver: look.config.receivers[route.receiver].name.clone(),
@@ -74,6 +73,7 @@ impl<'a> GroupDraft<'a> {
             key,
             alerts: Vec::new(),
             muted_by,
+            is_outside_active_times,
             flushed_at,
             next_flush,
             is_done: false,
@@ -238,11 +238,17 @@ fn first_flush(look: &PlannerInput<'_>, route: &CompiledRoute, alerts: &[usize])
     alerts.iter().map(flush).min().map(|(_, first)| TimestampMs(first))
 }
 
-fn muted_by(look: &PlannerInput<'_>, route: &CompiledRoute, at: TimestampMs) -> Vec<String> {
+/// Returns the time intervals that mute a route, and whether they are its active ones, which do so by not including the time.
+fn find_muting(
+    look: &PlannerInput<'_>,
+    route: &CompiledRoute,
+    at: TimestampMs,
+) -> Option<(Vec<String>, bool)> {
     let intervals = &look.config.time_intervals;
     let active = &route.active_time_intervals;
     if !active.is_empty() && muting_intervals(active, intervals, at).is_empty() {
-        return active.clone();
+        return Some((active.clone(), true));
     }
-    muting_intervals(&route.mute_time_intervals, intervals, at).into_iter().map(str::to_owned).collect()
+    let muting = muting_intervals(&route.mute_time_intervals, intervals, at);
+    (!muting.is_empty()).then(|| (muting.into_iter().map(str::to_owned).collect(), false))
 }

@@ -77,8 +77,8 @@ impl WebPaths {
 
     /// Returns the external address for a relative redirect (`./query`) from the root page.
     pub(super) fn external_location(&self, location: &HeaderValue) -> Option<HeaderValue> {
-        let relative = location.to_str().ok()?.strip_prefix('.')?;
-        HeaderValue::try_from(format!("{}{relative}", self.external.as_ref()?)).ok()
+        let relative = location.to_str().ok()?.strip_prefix("./")?;
+        HeaderValue::try_from(format!("{}/{relative}", self.external.as_ref()?)).ok()
     }
 }
 
@@ -164,6 +164,7 @@ mod tests {
             (Some("/"), "./query", Some("/query")),
             (None, "./query", None),
             (Some("/norn"), "/elsewhere", None),
+            (Some("/norn"), "../targets", None),
         ] {
             let found = WebPaths::new("", external).external_location(&HeaderValue::from_static(location));
             assert_eq!(found.as_ref().map(HeaderValue::as_bytes), expected.map(str::as_bytes), "{location}");

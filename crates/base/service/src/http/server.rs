@@ -203,7 +203,10 @@ fn in_one_word(response: &Response) -> Response {
 async fn respond_to_match(shared: &ServerShared, matched: PathMatch, mut request: Request) -> Response {
     let paths = &shared.site.paths;
     match matched {
-        PathMatch::Route(uri) => *request.uri_mut() = uri,
+        PathMatch::Route(uri) => {
+            let given = std::mem::replace(request.uri_mut(), uri);
+            request.extensions_mut().insert(axum::extract::OriginalUri(given));
+        }
         PathMatch::Redirect(location) => {
             return (StatusCode::FOUND, [(header::LOCATION, location)]).into_response();
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{Path, State};
+use axum::extract::{OriginalUri, Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{Html, IntoResponse as _, Redirect, Response};
 use route_table::{Access, Endpoint, RouteTable, get};
@@ -50,11 +50,9 @@ async fn serve_runbook(State(served): State<Arc<ServedManual>>, Path(file): Path
 }
 
 /// Leads from `/docs` and `/docs/` to the contents.
-///
-/// The server removes a trailing slash before it looks for a route, so the two look alike here. From `/docs/`, the browser
-/// therefore arrives one folder too deep, and [`serve_file`] sends it back up.
-async fn redirect_to_contents() -> Redirect {
-    Redirect::temporary(&format!("docs/{CONTENTS}"))
+async fn redirect_to_contents(OriginalUri(given): OriginalUri) -> Redirect {
+    let folder = if given.path().ends_with('/') { "" } else { "docs/" };
+    Redirect::temporary(&format!("{folder}{CONTENTS}"))
 }
 
 async fn serve_file(
@@ -62,10 +60,6 @@ async fn serve_file(
     Path(path): Path<String>,
     headers: HeaderMap,
 ) -> Response {
-    if path.strip_prefix("docs/") == Some(CONTENTS) {
-        // This means "../", but the server would put its external URL before a location that begins with a dot.
-        return Redirect::temporary(&format!("docs/../../{CONTENTS}")).into_response();
-    }
     if let Some(image) = served.manual.find_image(&path) {
         let is_svg = path.rsplit('.').next() == Some("svg");
         let content_type = if is_svg { "image/svg+xml" } else { "image/png" };

@@ -89,7 +89,7 @@ impl SettingsReport {
         self.update();
         let mut redacted = self.redacted.write();
         redacted.loaded_ms = TimestampMs::now();
-        redacted.is_outdated = false;
+        redacted.reload_error = None;
     }
 
     /// Returns which settings of the cluster the loaded configurations have given.
@@ -97,9 +97,9 @@ impl SettingsReport {
         self.memory.lock().settings.given
     }
 
-    /// Notes that a configuration was refused.
-    pub(super) fn refused(&self) {
-        self.redacted.write().is_outdated = true;
+    /// Notes why a configuration was refused.
+    pub(super) fn refused(&self, error: &str) {
+        self.redacted.write().reload_error = Some(error.to_owned());
     }
 
     async fn follow(self: Arc<Self>, session: Arc<ClusterSession>) {

@@ -140,6 +140,10 @@ impl EmptyQuery<'_> {
                 "There are no recent series at all. After a start, wait for the first scrape.".to_owned();
             return Ok(vec![Hint { text, query: self.expr.to_string(), time_ms: None }]);
         }
+        // Lists are less exact about time than selectors, so the metric can exist without a sample at this time.
+        if names.iter().any(|known| *known == *name.value) {
+            return Ok(Vec::new());
+        }
         let mut hints = Vec::new();
         // A function without its parentheses is read as a metric.
         if self.expr.unwrap_parens(self.expr.root()) == selector && matchers.len() == 1 {
@@ -174,6 +178,9 @@ impl EmptyQuery<'_> {
                 continue;
             }
             let values = self.values(&wrong.name, others.clone()).await?;
+            if values.iter().any(|value| wrong.op == MatchOp::Equal && wrong.matches(value)) {
+                continue;
+            }
             let mut found = alike(&wrong.value, &values);
             if found.is_empty() {
                 found = values.iter().map(String::as_str).take(1).collect();

@@ -165,6 +165,8 @@ pub struct Rule {
     pub omitted_alerts: OmittedAlerts,
     /// `None` if no alert is held.
     pub held_alerts: Option<HeldAlerts>,
+    /// Why a label or an annotation of one of its alerts failed to expand, or empty.
+    pub template_error: String,
     /// The series it records, or the alert.
     pub name: String,
     /// Expression of the rule.

@@ -29,6 +29,7 @@ pub async fn own_targets(
         });
         // Its own monitors stay, so that one without targets shows.
         found.unlisted_dropped.retain(|pool, _| is_own_monitor(pool, caller));
+        found.pool_errors.retain(|pool, _| is_own_monitor(pool, caller));
         found.unlisted_dropped.values_mut().for_each(|count| *count = 0);
     }
     Ok(found)
@@ -96,6 +97,7 @@ fn keep_own(rule: &mut Rule, caller: &Caller, wanted: AlertList) -> bool {
     if !is_own {
         // An error or a warning may name any series, and a missing metric tells of all tenants.
         rule.last_error.clear();
+        rule.template_error.clear();
         rule.blind_spots.warnings.clear();
         rule.blind_spots.missing_metrics.clear();
     }

@@ -52,8 +52,8 @@ pub struct DisplayedConfig {
     pub jobs: BTreeMap<String, String>,
     /// When it was read, ms since the epoch.
     pub loaded_ms: TimestampMs,
-    /// Whether a later one was refused.
-    pub is_outdated: bool,
+    /// Why a later one was refused.
+    pub reload_error: Option<String>,
     /// Settings of the files or flags that are not in force.
     pub not_applied: Vec<UnappliedSetting>,
     /// External labels that the cluster had before, and that still mean it.

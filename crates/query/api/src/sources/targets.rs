@@ -81,6 +81,8 @@ pub struct Targets {
     pub dropped: Vec<DroppedTarget>,
     /// How many more were dropped, by scrape pool.
     pub unlisted_dropped: BTreeMap<String, u64>,
+    /// Why a scrape pool of the own cluster may lack targets: its discovery fails, or some are invalid.
+    pub pool_errors: BTreeMap<String, String>,
     /// Warnings that name the scrapers that did not answer.
     pub warnings: Vec<String>,
 }
@@ -95,6 +97,7 @@ impl Targets {
         }
         self.dropped.retain(|target| is_in_pool(&target.scrape_pool));
         self.unlisted_dropped.retain(|pool, _| is_in_pool(pool));
+        self.pool_errors.retain(|pool, _| is_in_pool(pool));
         let unlisted =
             self.dropped.split_off(filter.dropped_max.unwrap_or(usize::MAX).min(self.dropped.len()));
         self.add_unlisted(unlisted.into_iter().map(|target| (target.scrape_pool, 1)));

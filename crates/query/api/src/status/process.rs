@@ -47,6 +47,8 @@ struct RuntimeInfo {
 #[serde(rename_all = "camelCase")]
 struct ConfigJson {
     yaml: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reload_error: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     not_applied: Vec<UnappliedSetting>,
     #[serde(serialize_with = "as_json::named_values", skip_serializing_if = "Vec::is_empty")]
@@ -86,7 +88,7 @@ pub(crate) async fn runtime_info(api: Arc<QueryApi>, _: Params) -> Result<ApiRes
         server_time: api.queries.now_ms(),
         last_config_time: config.loaded_ms,
         storage_retention: retention,
-        reload_config_success: !config.is_outdated,
+        reload_config_success: config.reload_error.is_none(),
     };
     Ok(ApiResponse::from_data(1, info))
 }
@@ -99,11 +101,12 @@ pub(crate) async fn flags(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, 
     Ok(ApiResponse::from_data(flags.len(), flags))
 }
 
-/// Answers requests for `/api/v1/status/config`: Prometheus's `yaml`, and `notApplied` and `formerExternalLabels` if there are any.
+/// Answers requests for `/api/v1/status/config`: Prometheus's `yaml`, and `reloadError`, `notApplied` and `formerExternalLabels` if there are any.
 pub(crate) async fn config(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
     let config = api.status.config.read().clone();
     let data = ConfigJson {
         yaml: config.yaml,
+        reload_error: config.reload_error,
         not_applied: config.not_applied,
         former_external_labels: config.former_labels,
     };

@@ -312,6 +312,8 @@ struct RuleJson<'a> {
     health: &'a str,
     #[serde(skip_serializing_if = "as_json::is_default")]
     last_error: &'a str,
+    #[serde(skip_serializing_if = "as_json::is_default")]
+    template_error: &'a str,
     #[serde(flatten)]
     blind_spots: &'a BlindSpots,
     #[serde(serialize_with = "as_json::finite")]
@@ -332,6 +334,7 @@ impl<'a> RuleJson<'a> {
             labels: shows_labels.then_some(&rule.labels),
             health: &rule.health,
             last_error: &rule.last_error,
+            template_error: &rule.template_error,
             blind_spots: &rule.blind_spots,
             evaluation_time: rule.evaluation_seconds,
             last_evaluation: rule.last_evaluation_ms,

@@ -61,6 +61,10 @@ async fn write_targets(json: &mut JsonWriter, targets: Targets, _memory: MemoryR
     json.long_array(&targets.dropped, JsonWriter::serialize).await;
     json.key(2, "droppedTargetCounts");
     json.serialize(&targets.dropped_counts());
+    if !targets.pool_errors.is_empty() {
+        json.key(3, "scrapePoolErrors");
+        json.serialize(&targets.pool_errors);
+    }
     json.raw("}");
 }
 
