@@ -4,6 +4,7 @@
 import { Button } from '@mantine/core';
 import { type ReactNode, useState } from 'react';
 
+import { useAddressField } from './address';
 import { count } from './format';
 
 export interface Column<T> {
@@ -30,36 +31,48 @@ export interface TableProps<T> {
   isWide?: boolean;
 }
 
-export function DataTable<T>({ label, rows, columns, id, chosen, rowsAtFirst = ROWS, isWide = columns.length > NARROW_COLUMNS_MAX }: TableProps<T>) {
-  const [order, setOrder] = useState<{ at: number; isDown: boolean } | null>(null);
+/** A table whose order is kept in the address, under its label. */
+export function DataTable<T>(props: TableProps<T>) {
+  const [order, setOrder] = useAddressField(`sort.${props.label}`);
+  return <SortedTable {...props} order={order} onOrder={setOrder} />;
+}
+
+/** The title of the column that sorts the rows, after a minus if the largest come first; empty for their own order. */
+export interface OrderProps {
+  order: string;
+  onOrder: (order: string) => void;
+}
+
+export function SortedTable<T>({ label, rows, columns, id, chosen, order, onOrder, rowsAtFirst = ROWS, isWide = columns.length > NARROW_COLUMNS_MAX }: TableProps<T> & OrderProps) {
   const [rowsMax, setRowsMax] = useState(rowsAtFirst);
-  const by = order ? columns[order.at]?.sort : undefined;
+  const isDown = order.startsWith('-');
+  const sorting = columns.find(({ title }) => title === order.slice(Number(isDown)));
+  const by = sorting?.sort;
   const sorted = by
     ? [...rows].sort((a, b) => {
         const [x, y] = [by(a), by(b)];
         // NaN is neither smaller nor larger than a number, so it comes last in both directions.
         if (Number.isNaN(x) || Number.isNaN(y)) return Number(Number.isNaN(x)) - Number(Number.isNaN(y));
         const sign = x < y ? -1 : x > y ? 1 : 0;
-        return order!.isDown ? -sign : sign;
+        return isDown ? -sign : sign;
       })
     : rows;
-  const press = (at: number) =>
-    setOrder((old) => (old?.at === at ? { at, isDown: !old.isDown } : { at, isDown: columns[at]?.isNumber ?? false }));
+  const press = (column: Column<T>) => onOrder(`${(column === sorting ? !isDown : column.isNumber) ? '-' : ''}${column.title}`);
   return (
     <div className={`table-wrap${isWide ? ' stacks' : ''}`} role="group" aria-label={label} tabIndex={0}>
       {/* The roles are said, since tables whose cells are no table cells any more lose them. */}
       <table className="data" role="table">
         <thead role="rowgroup">
           <tr role="row">
-            {columns.map((column, at) => {
-              const isSorted = order?.at === at;
-              const sortedAs = isSorted ? (order.isDown ? 'descending' : 'ascending') : 'none';
+            {columns.map((column) => {
+              const isSorted = column === sorting;
+              const sortedAs = isSorted ? (isDown ? 'descending' : 'ascending') : 'none';
               return (
                 <th key={column.title} role="columnheader" scope="col" className={column.isNumber ? 'num' : ''} aria-sort={column.sort ? sortedAs : undefined}>
                   {column.sort ? (
-                    <button type="button" onClick={() => press(at)}>
+                    <button type="button" onClick={() => press(column)}>
                       {column.title}
-                      <span aria-hidden="true">{isSorted ? (order.isDown ? ' ↓' : ' ↑') : ''}</span>
+                      <span aria-hidden="true">{isSorted ? (isDown ? ' ↓' : ' ↑') : ''}</span>
                     </button>
                   ) : (
                     column.title

@@ -10,12 +10,13 @@ const listSilences = async (device) => (await api('v2/silences')).filter(({ matc
 
 /** The clock stands still, so the second click belongs to the first although the rows have moved between them. */
 async function clickTwice(page, button, hasMoved) {
-  await button.scrollIntoViewIfNeeded();
-  const { x, y, width, height } = await button.boundingBox();
+  await button.waitFor();
   await page.clock.setFixedTime(Date.now());
-  await page.mouse.click(x + width / 2, y + height / 2);
+  await button.click();
   await hasMoved();
-  await page.mouse.click(x + width / 2, y + height / 2);
+  // The pointer is still where the button was.
+  await page.mouse.down();
+  await page.mouse.up();
   await page.clock.setSystemTime(Date.now());
 }
 
@@ -63,6 +64,7 @@ await playOnBothDevices({
     for (const at of range(2)) await api('v1/admin/blocked_queries', new URLSearchParams({ pattern: `${device}_${at}` }));
     const count = async () => (await api('v1/status/blocked_queries')).data.blocks.length;
     const before = await count();
+    assert.ok(before >= 2, 'a block is listed once it is acknowledged');
     await open(page, 'queries');
     await page.getByRole('region', { name: 'By cost' }).waitFor();
     const rows = rowsOf(page, 'Blocked queries');

@@ -69,6 +69,26 @@ await playOnBothDevices({
     assert.equal(await drawn(page).count(), 5);
   },
 
+  async 'hand on the order of a table, and a folded group'(page) {
+    const sorted = page.locator('[aria-sort=descending]');
+    await openQuery(page, { expr: 'last_over_time(eight[1h])' });
+    await page.getByRole('button', { name: 'Value' }).click();
+    await page.waitForURL(/g0\.sort=-Value/);
+    await page.reload();
+    await sorted.waitFor({ state: 'attached' });
+    assert.equal(await rowsOf(page, 'Result').locator('.num').first().innerText(), '7');
+    await open(page, 'flags');
+    await page.getByRole('button', { name: 'Flag', exact: true }).click();
+    await page.waitForURL(/sort\.Flags=Flag/);
+    await page.reload();
+    await page.locator('[aria-sort=ascending]').waitFor({ state: 'attached' });
+    await open(page, 'alerts', { filter: 'alertname=Unsent' });
+    await page.getByRole('button', { name: /^Unsent/, expanded: true }).click();
+    await page.waitForURL(/open\./);
+    await page.reload();
+    await page.getByRole('button', { name: /^Unsent/, expanded: false }).waitFor();
+  },
+
   async 'keep the chosen cluster in a notebook, and go back to the one before'(page) {
     await open(page, 'query', { 'g0.expr': 'vector(1)', clusters: 'eu' });
     const [saved] = await Promise.all([page.waitForEvent('download'), page.getByRole('button', { name: 'Save notebook' }).click()]);

@@ -64,6 +64,7 @@ await playOnBothDevices({
     await page.getByText('A resolution of 5m gives too few points in this range, so 1s is used.').waitFor();
     await openQuery(page, { expr: ['3', 'NaN', '+Inf', '7', 'NaN', '-2'].map((value, at) => withLabel(`vector(${value})`, 'at', at)).join(' or ') });
     await page.getByRole('button', { name: 'Value' }).click();
+    await page.locator('[aria-sort=descending]').waitFor({ state: 'attached' });
     assert.deepEqual(await rowsOf(page, 'Result').locator('.num').allInnerTexts(), ['+Inf', '7', '3', '-2', 'NaN', 'NaN']);
   },
 

@@ -3,6 +3,7 @@
 import { useState } from 'react';
 import { Link } from 'react-router';
 
+import { useAddressField } from '../address';
 import { isAlarm, RunbookLink } from '../alarms';
 import { LinkThere } from '../clusters/elsewhere';
 import type { Filter } from '../filter';
@@ -162,8 +163,8 @@ interface GroupProps {
 
 export function Group({ of, knowledge, areMany, isOpenAtFirst, filter }: GroupProps) {
   const [range, setRange] = useState('7d');
-  const [chosen, setChosen] = useState<boolean | null>(null);
-  const isOpen = chosen ?? isOpenAtFirst;
+  const [chosen, setChosen] = useAddressField(`open.${of.key}`);
+  const isOpen = chosen === '' ? isOpenAtFirst : chosen === '1';
   const { name, sources, alerts } = of;
   const notifications: Column<Triaged> = { title: 'Notifications', cell: (alert) => <Notifications alert={alert} knowledge={knowledge} /> };
   const columns = [...(areMany ? [CLUSTER_COLUMN] : []), ...COLUMNS, ...(knowledge || areMany ? [notifications] : [])];
@@ -175,7 +176,7 @@ export function Group({ of, knowledge, areMany, isOpenAtFirst, filter }: GroupPr
   return (
     <section className="card alert-group" aria-label={name}>
       <h2>
-        <button type="button" aria-expanded={isOpen} onClick={() => setChosen(!isOpen)}>
+        <button type="button" aria-expanded={isOpen} onClick={() => setChosen(isOpen ? '0' : '1')}>
           <span className="name">{name || 'Alerts without a name'}</span>
           {undelivered > 0 && <Pill tone="bad">{count(undelivered)} undelivered</Pill>}
           {sources.some(({ rule }) => rule.health === 'err') && <Pill tone="bad">rule failing</Pill>}

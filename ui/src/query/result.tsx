@@ -101,7 +101,7 @@ function Shown({ panel, ran, onChange }: { panel: PanelState; ran: Ran; onChange
                 <Why expr={expr} endMs={ran.endMs} onTry={replace} />
               </Incomplete>
             )}
-            {panel.tab === 'table' && !isEmpty(data) && <ResultTable result={data} />}
+            {panel.tab === 'table' && !isEmpty(data) && <ResultTable result={data} order={panel.order} onOrder={(order) => onChange({ order })} />}
             {panel.tab === 'explain' && <Joins expr={expr} endMs={panel.endMs} hasFailed={false} onTry={replace} />}
             {data.explain && <AskedClusters explanation={data.explain} isOpen={panel.tab === 'explain'} />}
             {panel.tab !== 'explain' && <Export result={data} warnings={warnings} />}

@@ -44,6 +44,8 @@ export interface PanelState {
   refreshMs: number | null;
   display: Display;
   lines: Choice;
+  /** How the table is sorted. */
+  order: string;
   /** Where the axis begins; null to fit the values. */
   yMin: number | null;
   /** Null for the one that each query's names suggest. */
@@ -74,6 +76,7 @@ export const FRESH: PanelState = {
   refreshMs: null,
   display: 'lines',
   lines: { most: 50, only: [] },
+  order: '',
   yMin: null,
   unit: null,
   hasExemplars: false,
@@ -129,6 +132,7 @@ export function readPanel(find: (name: string) => string | null): PanelState {
     stepMs: step > 0 ? step : null,
     density: density === 'low' || density === 'high' ? density : 'medium',
     lines: { most: Math.max(0, parseInt(get('lines'))) || FRESH.lines.most, only: get('only').split('\n').filter(Boolean) },
+    order: get('sort'),
     yMin: Number.isFinite(yMin) ? yMin : null,
     refreshMs: refreshMs && Math.max(refreshMs, REFRESH_MS_MIN),
     display: get('display_mode') === 'heatmap' ? 'heatmap' : get('display_mode') === 'stacked' || get('stacked') === '1' ? 'stacked' : 'lines',
@@ -168,6 +172,7 @@ export function writePanel(panel: PanelState, set: (name: string, value: string)
   if (panel.density !== FRESH.density) set('res_density', panel.density);
   if (panel.lines.most !== FRESH.lines.most) set('lines', String(panel.lines.most));
   if (panel.lines.only.length > 0) set('only', panel.lines.only.join('\n'));
+  if (panel.order !== '') set('sort', panel.order);
   if (panel.yMin !== null) set('y_axis_min', String(panel.yMin));
   if (panel.refreshMs !== null) set('refresh', duration(panel.refreshMs));
   if (panel.display !== 'lines') set('display_mode', panel.display);

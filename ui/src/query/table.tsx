@@ -4,7 +4,8 @@ import { Fragment, useMemo } from 'react';
 
 import type { Histogram, Labels, QueryResult } from '../api';
 import { selector, time } from '../format';
-import { Bar, type Column, DataTable, LabelList, More } from '../parts';
+import { Bar, type Column, LabelList, More } from '../parts';
+import { type OrderProps, SortedTable } from '../table';
 import { bucketText, sampledOf } from './export';
 import { short } from './lines';
 
@@ -16,7 +17,7 @@ interface Row {
   points: [number, string | Histogram][];
 }
 
-export default function ResultTable({ result }: { result: QueryResult }) {
+export default function ResultTable({ result, ...ordering }: { result: QueryResult } & OrderProps) {
   const rows = useMemo(() => sampledOf(result), [result]);
   if (rows === null) {
     const [seconds, value] = result.result as [number, string];
@@ -59,7 +60,7 @@ export default function ResultTable({ result }: { result: QueryResult }) {
       ),
     },
   ];
-  return <DataTable label="Result" rows={rows} columns={columns} id={(row) => selector(row.metric)} />;
+  return <SortedTable label="Result" rows={rows} columns={columns} id={(row) => selector(row.metric)} {...ordering} />;
 }
 
 function Buckets({ of }: { of: Histogram }) {
