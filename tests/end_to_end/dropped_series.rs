@@ -243,6 +243,9 @@ async fn the_check_names_the_savings_and_every_reader_also_through_a_hub() {
             }
         })
         .await;
+        // A scrape during the drop has ended the series, and the next round expects to save it.
+        let scraped = format!(r#"count(timestamp(junk{{__ignore_usage__=""}}) * 1000 > {})"#, exact_now_ms());
+        until_value(&shop.norn.api(), &scraped, Some(1.0)).await;
     }
 }
 

@@ -43,8 +43,9 @@ fn comparable(value: &mut Value) {
             for name in ["activeAt", "keepFiringSince", "lastEvaluation", "evaluationTime", "file"] {
                 members.remove(name);
             }
-            // Prometheus does not look for missing metrics.
+            // Prometheus does not look for missing metrics, and shows a failed template only in its alerts.
             members.remove("metricsChecked");
+            members.remove("templateError");
             // The machine's disk may be nearly full.
             members.remove("alarms");
             // Prometheus's groups name no cluster.
