@@ -113,7 +113,8 @@ def add_up_counts(system: System, metric: str) -> float:
 def add_up_groups(system: System, metric: str) -> float:
     """Like Pushgateway, Norn keeps a job's last push. Queries find it only after a scrape interval."""
     if system.name == "victoria":
-        return system.number(f"sum(last_over_time({metric}[10m]))", nocache=1)
+        # Two pushes can get the same millisecond. The values only grow, so the largest is the last.
+        return system.number(f"sum(max_over_time({metric}[10m]))", nocache=1)
     return sum(float(series["value"]) for group in system.ask("metrics") for series in group[metric]["metrics"])
 
 
