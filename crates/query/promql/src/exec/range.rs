@@ -191,9 +191,11 @@ impl<'a> RangeCall<'a> {
             self.fill_mixed(self.range.samples.metric_name(index), buffer, histograms, intervals, &mut row)?;
             return Ok(row);
         }
-        // Most queries ask for a rate: it gets a loop of its own, into which it is inlined.
+        // Most queries ask for a rate or an increase: each gets a loop of its own, into which it is inlined.
         let floats = if self.kind == FunctionKind::Rate && self.range.reference.mode.is_none() {
             self.floats(buffer, intervals, |window, _| counter::rate(window))?
+        } else if self.kind == FunctionKind::Increase && self.range.reference.mode.is_none() {
+            self.floats(buffer, intervals, |window, _| counter::increase(window))?
         } else if self.can_roll(&buffer.floats) {
             self.roll(buffer, intervals)?
         } else if self.kind == FunctionKind::SumOverTime && self.range.reference.mode.is_none() {

@@ -13,6 +13,7 @@ pub(super) fn is_counter_name(name: &str) -> bool {
     name.is_empty() || ["_total", "_sum", "_count", "_bucket"].iter().any(|suffix| name.ends_with(suffix))
 }
 
+#[inline(always)]
 pub(super) fn increase(window: &RangeWindow<'_>) -> Option<f64> {
     extrapolated(window, true)
 }
@@ -27,6 +28,7 @@ pub(super) fn delta(window: &RangeWindow<'_>) -> Option<f64> {
     extrapolated(window, false)
 }
 
+#[inline(always)]
 fn extrapolated(window: &RangeWindow<'_>, counter: bool) -> Option<f64> {
     extrapolated_factor(window, counter).map(|(change, factor)| change * factor)
 }
