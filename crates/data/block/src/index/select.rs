@@ -83,12 +83,13 @@ impl LabelIndex {
 
     /// Returns the rows whose value of the matcher's label is one of those that are wanted; the label is present there.
     fn union(&self, matcher: &Matcher, wanted: WantedValues) -> Result<RoaringBitmap, IndexError> {
-        let mut rows = RoaringBitmap::new();
-        let Some(entry) = self.entry(&matcher.name) else { return Ok(rows) };
+        let Some(entry) = self.entry(&matcher.name) else { return Ok(RoaringBitmap::new()) };
+        // The runs of many values come in no order, and each insertion into a compressed bitmap would move its later rows.
+        let mut bits = vec![0u8; self.rows().div_ceil(8) as usize];
         let is_wanted = |pair: &u32| matcher.matches(self.value(*pair)) == (wanted == WantedValues::Accepted);
         let mut add = |pair: u32| {
             let read = self.for_each_run(pair, |run| {
-                rows.insert_range(run);
+                run.for_each(|row| bits[row as usize / 8] |= 1 << (row % 8));
             });
             read.map_err(|source| IndexError::SelectLabel {
                 name: matcher.name.to_string(),
@@ -109,7 +110,7 @@ impl LabelIndex {
                 self.with_prefix(&entry.pairs, prefix).filter(is_wanted).try_for_each(&mut add)?;
             }
         }
-        Ok(rows)
+        Ok(RoaringBitmap::from_lsb0_bytes(0, &bits))
     }
 
     /// Finds the pair with exactly this value.
