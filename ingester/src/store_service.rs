@@ -60,8 +60,8 @@ const SERIES_MAX: usize = 5_000_000;
 
 /// The maximum size of the cached label sets of all heads.
 const SELECTION_CACHE_BYTES_MAX: u64 = 512 << 20;
-/// They also take at most one in this many bytes of the memory of queries.
-const SELECTION_CACHE_SHARE: u64 = 8;
+/// They also take at most one in this many bytes of the memory of queries. One leader may get all queries of a million series.
+const SELECTION_CACHE_SHARE: u64 = 4;
 
 /// The maximum length of each list in a head's cardinality statistics.
 const CARDINALITY_ENTRIES_MAX: usize = 10_000;

@@ -29,7 +29,7 @@ const ROUND: Duration = Duration::from_secs(1);
 /// The minimum distance to the border, as a fraction of a window.
 const AHEAD_PART: i64 = 8;
 /// How long a count of series by slot stays in use, for each million series: counting reads them all.
-const COUNT_LIFETIME_PER_MILLION: Duration = Duration::from_secs(2);
+const COUNT_LIFETIME_PER_MILLION: Duration = Duration::from_secs(10);
 
 /// The splitter of one shard.
 pub(crate) struct ShardSplitter {
