@@ -65,6 +65,26 @@ mod tests {
         prop::collection::vec(one, 0..4)
     }
 
+    /// A bitmap has a container for each 65,536 rows, which changes its form above 4,096 of them.
+    #[test]
+    fn selects_across_the_containers_of_a_bitmap() {
+        let to_labels = |number: u32| {
+            LabelSet::from_pairs([
+                ("a", format!("{:04x}", number / 32)),
+                ("b", format!("{:02}", number % 32)),
+            ])
+        };
+        for count in [65_536, 65_545] {
+            let (rows, index) = build(&(0..count).map(to_labels).collect::<Vec<_>>());
+            for pattern in ["0[01]", "0[0-2]", "31", ".+"] {
+                let matcher = Matcher::new(MatchOp::Regex, "b", pattern).expect("valid pattern");
+                let expected = (0..count).filter(|row| matcher.matches(rows[*row as usize].get("b")));
+                let found = index.select(std::slice::from_ref(&matcher)).expect("valid");
+                assert!(found.iter().eq(expected), "{pattern} in {count} rows");
+            }
+        }
+    }
+
     proptest! {
         #[test]
         fn answers_like_a_scan_over_all_rows(series in label_sets(), matchers in matchers()) {
