@@ -99,7 +99,10 @@ impl ConfigErrors {
         if self.ignores_unknown_keys {
             return;
         }
-        let message = match nearest(&key.value, known) {
+        // YAML takes `password:abc` for one key, and its end must not be shown.
+        let name = key.value.split([':', '=']).next().unwrap_or_default();
+        let message = match nearest(name, known) {
+            _ if name != key.value && known.contains(&name) => "a colon and a space must follow the key".to_owned(),
             Some(meant) => format!("unknown key, did you mean {meant:?}?"),
             None => {
                 // Prometheus's many discovery keys would make the list too long.
@@ -107,7 +110,7 @@ impl ConfigErrors {
                 format!("unknown key, expected one of {}", usual.collect::<Vec<_>>().join(", "))
             }
         };
-        self.at(&path.key(&key.value), key, message);
+        self.at(&path.key(name), key, message);
     }
 
     /// Returns the items of a list with their key paths. A blank item is an error: ignoring it would hide a mistake from the

@@ -137,6 +137,14 @@ fn what_cannot_be_read_names_line_column_and_what_was_meant() {
             "scrape_configs[0].scrape_intervall: unknown key, did you mean \"scrape_interval\"? (line 3, column 5)",
         ),
         (
+            "scrape_configs:\n- {job_name: a, basic_auth: {username: u, password:hunter2}}\n",
+            "scrape_configs[0].basic_auth.password: a colon and a space must follow the key (line 2, column 43)",
+        ),
+        (
+            "scrape_configs:\n- {job_name: a, basic_auth: {username: u, pasword=hunter2}}\n",
+            "scrape_configs[0].basic_auth.pasword: unknown key, did you mean \"password\"? (line 2, column 43)",
+        ),
+        (
             "global: {scrape_interval: 1s, scrape_interval: 2s}",
             "line 1, column 31: key \"scrape_interval\" is given twice",
         ),
