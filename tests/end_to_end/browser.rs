@@ -257,7 +257,7 @@ async fn a_browser_can_use_every_page() {
     .await;
     let url = ("NORN_URL", format!("http://127.0.0.1:{port}"));
     run("tests/pages.mjs", std::slice::from_ref(&url));
-    let victim = ("INGESTER_PID", cluster.node("ingester-1").pid.to_string());
+    let victims = ["ingester-1", "ingester-2"].map(|name| cluster.node(name).pid.to_string()).join(",");
     run("tests/oncall.mjs", std::slice::from_ref(&url));
-    run("tests/use.mjs", &[url, victim]);
+    run("tests/use.mjs", &[url, ("INGESTER_PIDS", victims)]);
 }

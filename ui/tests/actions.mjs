@@ -1,9 +1,11 @@
 // Each action hits its own row once, and says what it did. Needs the Norn of everyday.mjs.
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
 
-import { playOnBothDevices } from './browser.mjs';
-import { addSilence, api, inHours, open, range, rowsOf, seeInWindow } from './everyday.mjs';
+import { norn, playOnBothDevices } from './browser.mjs';
+import { addSilence, api, config, inHours, open, range, reload, rowsOf, seeInWindow } from './everyday.mjs';
 
 const outcome = (page) => page.getByRole('region', { name: 'Outcome' });
 const listSilences = async (device) => (await api('v2/silences')).filter(({ matchers }) => matchers.some(({ value }) => value === device));
@@ -73,6 +75,25 @@ await playOnBothDevices({
     await page.reload();
     await rows.first().waitFor();
     assert.equal(await count(), before - 1);
+  },
+
+  async 'cancel one query with a double click'(page, _, device) {
+    // The queries wait for a server of remote read that never answers.
+    const silent = createServer();
+    await once(silent.listen(0, '127.0.0.1'), 'listening');
+    const url = `http://127.0.0.1:${silent.address().port}`;
+    assert.ok(await reload(`${config}remote_read: [{ url: "${url}", read_recent: true, remote_timeout: 10m, required_matchers: { waits: ${device} } }]\n`));
+    const answers = range(2).map((at) => fetch(`${norn}/api/v1/query?query=slow_${at}{waits="${device}"}`).then((response) => response.json()));
+    await open(page, 'queries');
+    const rows = rowsOf(page, 'Active queries').filter({ hasText: 'slow_' });
+    await rows.nth(1).waitFor();
+    await clickTwice(page, rows.first().getByRole('button', { name: /^Cancel/ }), () => rows.nth(1).waitFor({ state: 'detached' }));
+    await outcome(page).getByText(/^Cancelled slow_\d/).waitFor();
+    await page.reload();
+    await rows.first().waitFor();
+    silent.close().closeAllConnections();
+    assert.equal((await Promise.all(answers)).filter(({ errorType }) => errorType === 'canceled').length, 1);
+    assert.ok(await reload(config));
   },
 
   async 'learn at once that an action fails while the browser is offline'(page, _, device) {

@@ -1,18 +1,12 @@
-// The page gives the server's causes, and shows what fired before. Needs the Norn of everyday.mjs; CONFIG_FILE is its configuration.
+// The page gives the server's causes, and shows what fired before. Needs the Norn of everyday.mjs.
 
 import assert from 'node:assert/strict';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 
 import { norn, playOnBothDevices } from './browser.mjs';
-import { api, HOUR_MS, inHours, open, push, range, rowsOf } from './everyday.mjs';
+import { api, config, HOUR_MS, inHours, open, push, range, reload, rowsOf } from './everyday.mjs';
 
 const alert = (labels, hours = 1) => ({ labels, startsAt: inHours(-1), endsAt: inHours(hours) });
-const config = readFileSync(process.env.CONFIG_FILE, 'utf8');
-
-async function reload(text) {
-  writeFileSync(process.env.CONFIG_FILE, text);
-  return (await fetch(`${norn}/-/reload`, { method: 'POST' })).ok;
-}
 
 await api('v2/alerts', [alert({ alertname: 'Unsent' }), alert({ alertname: 'AtNight' }), alert({ alertname: 'OffHours' })]);
 await push('ALERTS', range(30).map((minute) => [{ alertname: 'BackupFailed', alertstate: 'firing', host: 'db1' }, 1, 9 * HOUR_MS - minute * 60_000]));

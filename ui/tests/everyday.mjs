@@ -1,7 +1,8 @@
 // What the scripts share that need a Norn with the files in everyday/. There, OWN_PORT stands for its port, and CLOSED_PORT for
-// one on which nothing listens. Its flags are in `tests/end_to_end/browser.rs`.
+// one on which nothing listens. Its flags are in `tests/end_to_end/browser.rs`, and CONFIG_FILE is its configuration.
 
 import assert from 'node:assert/strict';
+import { readFileSync, writeFileSync } from 'node:fs';
 
 import { norn } from './browser.mjs';
 
@@ -19,6 +20,14 @@ export async function api(path, body) {
   const text = await response.text();
   assert.ok(response.ok, text);
   return text && JSON.parse(text);
+}
+
+export const config = readFileSync(process.env.CONFIG_FILE, 'utf8');
+
+/** Replaces the configuration, and returns whether Norn has taken it. */
+export async function reload(text) {
+  writeFileSync(process.env.CONFIG_FILE, text);
+  return (await fetch(`${norn}/-/reload`, { method: 'POST' })).ok;
 }
 
 /** Pushes samples of a gauge. Each is its labels, its value, and its age in ms. */

@@ -77,6 +77,17 @@ await play({
     await look('search');
   },
 
+  async 'read it on a phone, in the colours of the web page'(page) {
+    await page.setViewportSize({ width: 390, height: 664 });
+    await page.addInitScript(() => localStorage.setItem('mantine-color-scheme-value', 'dark'));
+    await page.goto(`${root}/docs/http-api.md`);
+    await page.waitForFunction(() => getComputedStyle(document.documentElement).colorScheme === 'dark');
+    assert.ok((await page.getByRole('searchbox').boundingBox()).width > 300);
+    const hiddenPx = await page.locator('main table').evaluateAll((tables) => Math.max(...tables.map((table) => table.scrollWidth - table.clientWidth)));
+    assert.equal(hiddenPx, 0);
+    await page.evaluate(() => localStorage.clear());
+  },
+
   async 'follow a result from a runbook, and go back'(page) {
     await page.goto(`${root}/runbooks/NornBlockDamaged.md`);
     const results = await ask(page, 'restore one block');

@@ -1,12 +1,13 @@
-// Uses the page of a running cluster as a person does. It kills the ingester whose process is INGESTER_PID.
+// Uses the page of a running cluster as a person does. It kills the two ingesters whose processes are INGESTER_PIDS.
 //
-//   NORN_URL=http://127.0.0.1:9090 INGESTER_PID=4711 npm run use [-- a part of a step's name]
+//   NORN_URL=http://127.0.0.1:9090 INGESTER_PIDS=4711,4712 npm run use [-- a part of a step's name]
 
 import assert from 'node:assert/strict';
 
 import { launch, norn } from './browser.mjs';
 
 const METRIC = 'prometheus_http_requests_total';
+const kill = (at) => process.kill(Number(process.env.INGESTER_PIDS.split(',')[at]), 'SIGKILL');
 
 const browser = await launch();
 const context = await browser.newContext({ viewport: { width: 1280, height: 860 } });
@@ -167,9 +168,16 @@ const steps = {
     await rows(page).first().waitFor();
     const dead = rows(page).filter({ hasText: 'dead' }).first();
     assert.equal(await dead.count(), 0);
-    process.kill(Number(process.env.INGESTER_PID), 'SIGKILL');
+    kill(0);
     await dead.waitFor();
     await page.waitForFunction(() => /(\d+) of \1 shards have a leader/.test(document.body.textContent));
+  },
+
+  async 'see that the series are unknown without a majority'() {
+    const page = await open('cluster');
+    await page.waitForFunction(() => /Series in heads\s*\d/.test(document.body.textContent));
+    kill(1);
+    await page.waitForFunction(() => /Series in heads\s*unknown/.test(document.body.textContent));
   },
 };
 

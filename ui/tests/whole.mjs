@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 
 import { playOnBothDevices } from './browser.mjs';
-import { api, HOUR_MS, open, openQuery, push, range, rowsOf } from './everyday.mjs';
+import { api, config, HOUR_MS, open, openQuery, push, range, reload, rowsOf } from './everyday.mjs';
 
 const lines = (page) => page.getByRole('group', { name: 'Lines' }).getByRole('button');
 const withLabel = (expr, name, value) => `label_replace(${expr}, "${name}", "${value}", "", "")`;
@@ -81,5 +81,21 @@ await playOnBothDevices({
     await rowsOf(page, 'Labels of wide').filter({ hasText: /^few\s*1\D/ }).waitFor();
     await open(page, 'targets', { health: 'up' });
     await page.getByText('1 of 2 up').waitFor();
+  },
+
+  async 'search all dropped targets'(page) {
+    const targets = range(1500).map((at) => `pod-${at}:80`);
+    assert.ok(await reload(`${config}  - { job_name: pods, static_configs: [{ targets: ${JSON.stringify(targets)} }], relabel_configs: [{ action: drop }] }\n`));
+    await open(page, 'service-discovery');
+    await page.getByText(/^50\d more dropped are not loaded/).waitFor();
+    await page.getByLabel('Filter').fill('pod-');
+    await page.getByText('1,500 dropped; 1,500 shown').waitFor();
+    assert.ok(await reload(config));
+  },
+
+  async 'get no proposal of the very name that was typed'(_, __, device) {
+    await push(`born_on_${device}`, [[{}, 1]]);
+    const { data } = await api(`v1/query_hints?query=born_on_${device}&time=${Date.now() / 1000 - 60}`);
+    assert.deepEqual(data, []);
   },
 });

@@ -12,7 +12,7 @@ import { useChosenClusters } from './choice';
 interface Behind {
   name: string;
   labels: Labels;
-  /** No sample is older, ms; absent when that is not known. */
+  /** Where its oldest block begins, ms. */
   minTime?: number;
 }
 
@@ -28,6 +28,8 @@ interface Store {
 
 interface Stores {
   query?: Store[];
+  /** The own cluster's bucket, once it has a block. */
+  store?: { minTime: number }[];
 }
 
 export interface KnownCluster {
@@ -91,7 +93,8 @@ export function useClusters() {
   const named = useCaller()?.clusters?.map(({ name, own: isOwn }): KnownCluster => ({ name, labels: {}, isOwn }));
   // Beside others it goes by its label, as they do: clusters that were not given a name all have the same one.
   const ownName = (others.length > 0 && own?.externalLabels?.cluster) || own?.name;
-  const all = named ?? (own && ownName ? [{ name: ownName, labels: own.externalLabels ?? {}, isOwn: true }, ...others] : others);
+  const startMs = stores.data?.data.store?.[0]?.minTime;
+  const all = named ?? (own && ownName ? [{ name: ownName, labels: own.externalLabels ?? {}, isOwn: true, ...(startMs !== undefined && { startMs }) }, ...others] : others);
   const isTold = named !== undefined || (own !== undefined && stores.data !== undefined);
   const areMany = isTold ? all.length > 1 : recall(KEY) === 'many';
   useEffect(() => {

@@ -1,6 +1,5 @@
 // The catalogue of blocks: over time by resolution and level, and each in detail.
 
-import { Button } from '@mantine/core';
 import { useMemo } from 'react';
 
 import { useAddressField } from '../address';
@@ -11,10 +10,9 @@ import { bytes, count, duration, plural, time } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, Page, Pill, Stats } from '../parts';
 import { zoneName } from '../zone';
 
-const EVERY_MS = 10_000;
-/** How many blocks are asked for at first, and the most the server tells at once. */
-const LIMIT = 1000;
-const LIMIT_MAX = 10_000;
+const EVERY_MS = 30_000;
+/** The most blocks that the server lists at once. */
+const LIMIT = 10_000;
 /** How many rows a level has at the most; what does not fit lies over the last. */
 const LANES_MAX = 24;
 const WIDTH = 1000;
@@ -36,13 +34,11 @@ function state(block: Block) {
 }
 
 export default function BlocksPage() {
-  const [more, setMore] = useAddressField('more');
-  const limit = more ? LIMIT_MAX : LIMIT;
   const [chosen, setChosen] = useAddressField('block');
   const fields = { shard: useAddressField('shard'), level: useAddressField('level'), resolution: useAddressField('resolution'), state: useAddressField('state') };
   // An empty parameter is left out, and without one the active blocks are shown.
   const want = { shard: fields.shard[0], level: fields.level[0], resolution: fields.resolution[0], state: fields.state[0] === 'all' ? '' : fields.state[0] || 'active' };
-  const blocks = useApi<Blocks>('status/blocks', { limit }, EVERY_MS);
+  const blocks = useApi<Blocks>('status/blocks', { limit: LIMIT }, EVERY_MS);
   const pick = (name: keyof typeof want, label: string, values: string[]) => (
     <FilterSelect label={label} value={want[name]} onChange={(value) => fields[name][1](value || (name === 'state' ? 'all' : ''))} choices={values} />
   );
@@ -77,16 +73,7 @@ export default function BlocksPage() {
                 {pick('level', 'Level', distinct((block) => block.level))}
                 {pick('resolution', 'Resolution', distinct(resolution))}
                 {pick('state', 'State', ['active', 'to be deleted', 'damaged'])}
-                {total > all.length && (
-                  <span>
-                    The totals and filters cover only the {count(all.length)} that end last.{' '}
-                    {limit < LIMIT_MAX && (
-                      <Button variant="default" size="compact-sm" onClick={() => setMore('1')}>
-                        Load {count(Math.min(total, LIMIT_MAX))}
-                      </Button>
-                    )}
-                  </span>
-                )}
+                {total > all.length && <span>The totals and filters cover only the {count(all.length)} that end last.</span>}
               </div>
               {found.length === 0 ? <Empty title="No block matches" /> : (
                 <Card title="Over time" aside={`times in ${zoneName(new Date())}`}>

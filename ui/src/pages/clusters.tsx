@@ -1,4 +1,4 @@
-// The clusters that queries read: which answer, how far away they are, and since when they have samples.
+// The clusters that queries read: which answer, how far away they are, and where their blocks begin.
 
 import { Link } from 'react-router';
 
@@ -46,8 +46,8 @@ const COLUMNS: Column<KnownCluster>[] = [
   },
   { title: 'Last seen', isNumber: true, cell: seen, sort: ({ silentMs }) => silentMs ?? 0 },
   {
-    title: 'Oldest sample',
-    cell: ({ startMs }) => (startMs ? <span className="nowrap">{time(startMs)}</span> : 'not reported'),
+    title: 'Oldest block',
+    cell: ({ startMs }) => (startMs ? <span className="nowrap">{time(startMs)}</span> : 'none reported'),
     sort: ({ startMs }) => startMs ?? 0,
   },
   { title: 'Release', cell: ({ release }) => release ?? '', sort: ({ release }) => releaseOrder(release ?? '') },

@@ -11,7 +11,9 @@ import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, P
 import { EmptyJobs, FailingJobs, listEmptyJobs, MONITOR_KINDS, RejectedResources } from '../resources';
 
 const EVERY_MS = 15_000;
-/** How many dropped targets are loaded unless one job is chosen. Kubernetes can have hundreds of thousands. */
+/** How often the page refreshes while it has all dropped targets. */
+const ALL_EVERY_MS = 120_000;
+/** How many dropped targets are loaded without a filter or a chosen job. Kubernetes can have hundreds of thousands. */
 const DROPPED_LIMIT = 1000;
 /** With more targets than this, the jobs share that many rows at first. */
 const ROWS = 100;
@@ -101,7 +103,8 @@ export default function DiscoveryPage() {
   const own = useOwnAmongMany();
   const { areMany } = useClusters().known;
   const [job, setJob] = useAddressField('pool');
-  const targets = useApi<Targets>('targets', job ? { scrapePool: job } : { dropped_limit: String(DROPPED_LIMIT) }, EVERY_MS);
+  const isSearched = text.trim() !== '' && isChosen('dropped', state);
+  const targets = useApi<Targets>('targets', job ? { scrapePool: job } : isSearched ? {} : { dropped_limit: String(DROPPED_LIMIT) }, isSearched && !job ? ALL_EVERY_MS : EVERY_MS);
   return (
     <Page title="Service discovery">
       <RejectedResources kinds={MONITOR_KINDS} />
@@ -131,7 +134,7 @@ export default function DiscoveryPage() {
                 <FilterField value={text} onChange={setText} filter={filter} example='env="staging", or a part of a label' />
                 <FilterSelect label="State" choices={['active', 'dropped']} value={state} onChange={setState} />
               </div>
-              {areMany && <p className="aside">Other clusters list their dropped targets and their steps of relabeling on their own pages.</p>}
+              {areMany && <p className="aside">Other clusters show their dropped targets, steps of relabeling and errors of discovery on their own pages.</p>}
               {pools.length === 0 && <Empty title="Nothing matches the filter" />}
               {pools.map((pool) => {
                 const rows = found.filter((one) => one.pool === pool);
@@ -142,7 +145,7 @@ export default function DiscoveryPage() {
                     {rows.length > 0 && <DataTable key={`${job} ${found.length > ROWS}`} label={`Discovered for ${pool}`} rows={rows} {...(found.length > ROWS && { rowsAtFirst: Math.ceil((ROWS * rows.length) / found.length) })} columns={COLUMNS} id={(_, at) => String(at)} isWide />}
                     {unloaded.has(pool) && (
                       <div className="actions">
-                        {count(unloaded.get(pool)!)} more dropped, which the filter does not search.{job && !areMany && ' The job’s keep_dropped_targets limits the list.'}
+                        {count(unloaded.get(pool)!)} more dropped are not loaded{isSearched && ', so the filter does not search them'}.{job && !areMany && ' The job’s keep_dropped_targets limits the list.'}
                         {!job && (
                           <Button size="compact-sm" variant="default" onClick={() => setJob(pool)}>
                             Load this job
