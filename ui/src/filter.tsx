@@ -11,6 +11,7 @@ type RowTest = (labels: Labels, ...texts: (string | undefined)[]) => boolean;
 
 export interface Filter {
   matchers: Matcher[];
+  words: string[];
   /** Words are searched for in the labels and in the texts. */
   hasWords: RowTest;
   /** Tests the matchers and the words. */
@@ -38,7 +39,7 @@ function compileFilter(matchers: Matcher[], words: string[], engine: typeof RE2J
       return (labels) => isValue(Object.hasOwn(labels, name) ? labels[name]! : '') === isEqual;
     });
   } catch (error) {
-    return { matchers: [], hasWords: () => false, matches: () => false, fault: (error as Error).message };
+    return { matchers: [], words, hasWords: () => false, matches: () => false, fault: (error as Error).message };
   }
   const wanted = words.map((word) => word.toLowerCase());
   const hasWords: RowTest = (labels, ...texts) => {
@@ -48,7 +49,7 @@ function compileFilter(matchers: Matcher[], words: string[], engine: typeof RE2J
   };
   const matches: RowTest = (labels, ...texts) => tests.every((test) => test(labels)) && hasWords(labels, ...texts);
   const broken = words.find((word) => /^\w+(=|!=|!~)/.test(word));
-  return { matchers, hasWords, matches, fault: broken && describeNoMatcher(broken) };
+  return { matchers, words, hasWords, matches, fault: broken && describeNoMatcher(broken) };
 }
 
 interface FieldProps {

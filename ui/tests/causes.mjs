@@ -1,7 +1,7 @@
 // The page gives the server's causes, and shows what fired before. Needs the Norn of everyday.mjs.
 
 import assert from 'node:assert/strict';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 
 import { norn, playOnBothDevices } from './browser.mjs';
 import { api, config, HOUR_MS, inHours, open, push, range, reload, rowsOf } from './everyday.mjs';
@@ -43,7 +43,15 @@ await playOnBothDevices({
     await page.getByText(/norn\.yml.*line 1/).waitFor();
     await page.getByRole('note').filter({ hasText: /retention.* is not in force/ }).waitFor();
     await look('config');
+    const routesFile = process.env.CONFIG_FILE.replace('norn.yml', 'alertmanager.yml');
+    const routes = readFileSync(routesFile, 'utf8');
+    writeFileSync(routesFile, `${routes}bogus: 1\n`);
+    assert.ok(!(await reload(config)));
+    await page.reload();
+    await page.getByText(/alertmanager\.yml.*bogus/).waitFor();
+    writeFileSync(routesFile, routes);
     assert.ok(await reload(config));
+    assert.ok((await api('v1/status/runtimeinfo')).data.reloadConfigSuccess);
   },
 
   async 'see why a job lacks targets, and which template of a rule fails'(page, look) {
@@ -69,8 +77,11 @@ await playOnBothDevices({
   },
 
   async 'see what fired last night, and is quiet now'(page, look) {
-    await open(page, 'alerts');
+    await open(page, 'alerts', { history: '1d', filter: 'db2' });
+    await page.getByText('No firing in this time matches the filter').waitFor();
+    await open(page, 'alerts', { filter: 'db1' });
     await page.getByRole('link', { name: 'What fired before', exact: true }).click();
+    await page.waitForURL(/history=1d&filter=db1/);
     await page.getByRole('group', { name: 'History of all alerts' }).getByRole('link', { name: 'BackupFailed' }).click();
     const line = page.getByRole('group', { name: 'History of BackupFailed' }).locator('.history-line').filter({ hasText: 'host="db1"' });
     await line.getByText('Fired in 1 period').waitFor();

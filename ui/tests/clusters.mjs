@@ -80,6 +80,11 @@ const PLAYS = {
       await row(page, 'Clusters of the query', 'us').filter({ hasText: 'it cannot be reached' }).waitFor();
     },
 
+    async 'see what fired in the others'(page) {
+      await open(page, 'alerts?history=1d');
+      await page.getByRole('group', { name: 'History of all alerts' }).getByRole('note').filter({ hasText: 'cluster "us"' }).waitFor();
+    },
+
     async 'leave out the one that is away'(page, press) {
       await open(page, query('count(served_total)'));
       await press(page.getByRole('button', { name: /All clusters 1 away/ }));

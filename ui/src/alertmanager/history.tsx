@@ -5,10 +5,11 @@ import { useQuery } from '@tanstack/react-query';
 import { type ReactNode, useState } from 'react';
 import { Link } from 'react-router';
 
-import { ask, type MatrixSeries } from '../api';
+import { ask, type Labels, type MatrixSeries } from '../api';
+import { useClusters } from '../clusters/known';
 import type { Filter } from '../filter';
-import { count, duration, plural, selector, time } from '../format';
-import { type Matcher, matchersOf, matchersText } from '../matchers';
+import { count, duration, plural, quoted, selector, time } from '../format';
+import { matchersOf, matchersText } from '../matchers';
 import { Answered, type Column, DataTable, LabelList, More } from '../parts';
 
 const MINUTE_MS = 60_000;
@@ -34,9 +35,20 @@ interface Span extends Period {
   nowMs: number;
 }
 
-/** Returns the page with the past of the alerts of one name, among those that `others` select. */
-export function historyLink(alertname: string, range = '7d', others: Matcher[] = []): string {
-  return `/alerts?${new URLSearchParams({ history: range, filter: matchersText([...matchersOf({ alertname }), ...others]) })}`;
+function linkTo(history: string, ...filters: string[]): string {
+  return `/alerts?${new URLSearchParams({ history, filter: filters.filter(Boolean).join(' ') })}`;
+}
+
+/** Returns the page with the past of a rule's alerts. The labels without templates tell it from rules of the same name. */
+export function historyLink(alertname: string, labels: Labels = {}): string {
+  const fixed = Object.entries(labels).filter(([, value]) => !value.includes('{{'));
+  return linkTo('7d', matchersText(matchersOf({ alertname, ...Object.fromEntries(fixed) })));
+}
+
+/** Makes one series of all with the same name. */
+function joinByName(series: MatrixSeries[]): MatrixSeries[] {
+  const byName = Map.groupBy(series, ({ metric }) => metric.alertname ?? '');
+  return [...byName].map(([alertname, same]) => ({ metric: { alertname }, values: same.flatMap(({ values = [] }) => values).toSorted(([a], [b]) => a - b) }));
 }
 
 interface TimelineProps {
@@ -57,21 +69,29 @@ export function Timeline({ name, filter, range: chosen, onRange, intervalMs }: T
   const span = { startMs: endMs - Math.ceil(range.rangeMs / stepMs) * stepMs, endMs, stepMs, nowMs };
   const matchers = [...matchersOf({ alertstate: 'firing', ...(name !== undefined && { alertname: name }) }), ...filter.matchers];
   const firing = `max_over_time(ALERTS{${matchersText(matchers)}}[${duration(stepMs)}])`;
-  const query = name === undefined ? `max by (alertname) (${firing})` : firing;
-  const params = { query, start: (span.startMs + stepMs) / 1000, end: endMs / 1000, step: stepMs / 1000, limit: SERIES_MAX };
+  // Words are searched here, which needs all labels.
+  const query = name === undefined && filter.words.length === 0 ? `max by (alertname) (${firing})` : firing;
+  const { areMany } = useClusters().known;
+  const params = { query, start: (span.startMs + stepMs) / 1000, end: endMs / 1000, step: stepMs / 1000, limit: SERIES_MAX, partial_response: areMany ? 'true' : undefined };
   const answer = useQuery({
     queryKey: ['history', params, nowMs],
     queryFn: ({ signal }) => ask<{ result: MatrixSeries[] }>('query_range', params, { signal, method: 'POST' }),
   });
   const titleOf = ({ metric }: MatrixSeries) =>
-    name === undefined ? <Link to={historyLink(metric.alertname ?? '', range.value, filter.matchers)}>{metric.alertname}</Link> : <LabelList labels={metric} without={['alertstate']} />;
+    name === undefined ? <Link to={linkTo(range.value, matchersText([...matchersOf(metric), ...filter.matchers]), ...filter.words.map(quoted))}>{metric.alertname}</Link> : <LabelList labels={metric} without={['alertstate']} />;
+  const draw = (result: MatrixSeries[]) => {
+    const found = result.filter(({ metric }) => filter.hasWords(metric));
+    if (found.length > 0) return <Lines name={name} series={name === undefined ? joinByName(found) : found} titleOf={titleOf} span={span} />;
+    const isFiltered = filter.words.length > 0 || filter.fault || filter.matchers.some((matcher) => matcher.name !== 'alertname' || name === undefined);
+    return <p className="aside">{isFiltered ? 'No firing in this time matches the filter. Only labels are stored, not annotations.' : 'No firing is stored for this time.'}</p>;
+  };
   return (
     <div className="rows history" role="group" aria-label={`History of ${name ?? 'all alerts'}`}>
       <div className="toolbar">
         <NativeSelect label="Last" size="xs" data={RANGES.map(({ value, label }) => ({ value, label }))} value={range.value} onChange={(e) => onRange(e.currentTarget.value)} />
         <span className="aside">In steps of {duration(stepMs)}. A step is marked if the alert fired at any time in it.</span>
       </div>
-      <Answered of={answer}>{({ result }) => <Lines name={name} series={result.filter(({ metric }) => filter.hasWords(metric))} titleOf={titleOf} span={span} />}</Answered>
+      <Answered of={answer}>{({ result }) => draw(result)}</Answered>
       <div className="ends aside">
         <span>{time(span.startMs)}</span>
         <span>{time(nowMs)}</span>
@@ -83,7 +103,6 @@ export function Timeline({ name, filter, range: chosen, onRange, intervalMs }: T
 /** Those that fired last come first. */
 function Lines({ name, series, titleOf, span }: { name: string | undefined; series: MatrixSeries[]; titleOf: (one: MatrixSeries) => ReactNode; span: Span }) {
   const [linesMax, setLinesMax] = useState(LINES);
-  if (series.length === 0) return <p className="aside">No firing is stored for this time.</p>;
   const lastSeconds = ({ values }: MatrixSeries) => values?.at(-1)?.[0] ?? 0;
   const sorted = series.toSorted((a, b) => lastSeconds(b) - lastSeconds(a));
   return (

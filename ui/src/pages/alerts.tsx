@@ -75,7 +75,7 @@ function Present() {
   const wantedMs = Math.max(EVERY_MS, Math.ceil(Math.max(ofRules, knowledge?.alerts.length ?? 0) / LOADED_PER_SECOND_MAX) * 1000);
   if (wantedMs !== everyMs) setEveryMs(wantedMs);
   return (
-    <Page title="Alerts" aside={<Link to="/alerts?history=1d">What fired before</Link>}>
+    <Page title="Alerts" aside={<Link to={`/alerts?${new URLSearchParams({ history: '1d', filter: params.get('filter') ?? params.get('search') ?? '' })}`}>What fired before</Link>}>
       <FailedNotifications />
       {everyMs > EVERY_MS && <p className="aside">With this many alerts loaded, the page refreshes every {duration(everyMs)}.</p>}
       <RejectedResources kinds={['PrometheusRule', 'AlertmanagerConfig']} />
@@ -205,7 +205,12 @@ function Filtered({ groups, alerts, knowledge, areMany }: { groups: AlertGroup[]
           {plural(total, 'alert')} in {plural(shown.length, 'group')}
         </span>
       </div>
-      {shown.length === 0 && <Empty title="No alert matches the filter">{isUnknownLeftOut && 'Alerts whose delivery is unknown here are left out.'}</Empty>}
+      {shown.length === 0 && (
+        <Empty title="No alert matches the filter">
+          {isUnknownLeftOut && 'Alerts whose delivery is unknown here are left out.'}
+          {state.includes('inactive') && <Link to="/rules">Rules lists the inactive ones.</Link>}
+        </Empty>
+      )}
       <div className="rows" ref={isLinked && shown.length > 0 ? reveal : undefined}>
         {shown.slice(0, groupsMax).map((group, at) => (
           <Group key={group.key} of={group} knowledge={knowledge} areMany={areMany} filter={filter} isOpenAtFirst={shown.length <= UNFOLDED_MAX || (at === 0 && group.alerts[0]!.isUndelivered)} />

@@ -27,7 +27,7 @@ export default function ConfigPage() {
     <Page title="Configuration" aside={copying}>
       {runtime?.reloadConfigSuccess === false && (
         <Notice tone="bad" title="The last reload failed">
-          The configuration below is that of {time(Date.parse(runtime.lastConfigTime))}, and still in force.
+          The file keeps its last valid version. The configuration below was loaded at {time(Date.parse(runtime.lastConfigTime))}.
           <div className="mono wraps">
             <Long text={config.data?.data.reloadError ?? ''} />
           </div>

@@ -4,6 +4,7 @@ import { Button } from '@mantine/core';
 
 import { useAddressField } from '../address';
 import { type Labels, type Targets, useApi } from '../api';
+import { useCaller } from '../caller';
 import { useClusters, useOwnAmongMany, useOwnLabels } from '../clusters/known';
 import { FilterField, FilterSelect, isChosen, useFilter } from '../filter';
 import { count, plural } from '../format';
@@ -102,6 +103,7 @@ export default function DiscoveryPage() {
   const ownLabels = useOwnLabels();
   const own = useOwnAmongMany();
   const { areMany } = useClusters().known;
+  const isTenant = useCaller()?.tenants !== undefined;
   const [job, setJob] = useAddressField('pool');
   const isSearched = text.trim() !== '' && isChosen('dropped', state);
   const targets = useApi<Targets>('targets', job ? { scrapePool: job } : isSearched ? {} : { dropped_limit: String(DROPPED_LIMIT) }, isSearched && !job ? ALL_EVERY_MS : EVERY_MS);
@@ -109,6 +111,7 @@ export default function DiscoveryPage() {
     <Page title="Service discovery">
       <RejectedResources kinds={MONITOR_KINDS} />
       <FailingJobs of={targets.data?.data} />
+      {isTenant && <p className="aside">Tenants see no dropped targets, and errors of discovery only for their own monitors.</p>}
       {job && (
         <div className="actions">
           <Button variant="default" onClick={() => setJob('')}>
@@ -124,6 +127,7 @@ export default function DiscoveryPage() {
           ];
           const empty = listEmptyJobs(told.droppedTargetCounts, told.activeTargets);
           if (all.length === 0 && empty.length > 0) return <EmptyJobs jobs={empty} />;
+          if (all.length === 0 && job) return <Empty title={`There is no job ${job} here`} />;
           if (all.length === 0) return <Empty title="Nothing was discovered">Name targets under scrape_configs in the configuration file.</Empty>;
           const found = all.filter((one) => isChosen(one.labels ? 'active' : 'dropped', state) && [one.discovered, one.labels].some((labels) => labels && filter.matches({ ...(!one.isRemote && ownLabels), ...one.discovered, ...labels }, one.pool)));
           const unloaded = countUnloaded(told);
@@ -141,7 +145,7 @@ export default function DiscoveryPage() {
                 const scraped = told.activeTargets.filter((one) => one.scrapePool === pool).length;
                 const dropped = told.droppedTargetCounts[pool] ?? 0;
                 return (
-                  <Card key={pool} title={pool} aside={`${plural(scraped, 'target')} scraped, ${count(dropped)} dropped${text || state ? `; ${count(rows.length)} shown` : ''}`}>
+                  <Card key={pool} title={pool} aside={`${plural(scraped, 'target')} scraped${isTenant ? '' : `, ${count(dropped)} dropped`}${text || state ? `; ${count(rows.length)} shown` : ''}`}>
                     {rows.length > 0 && <DataTable key={`${job} ${found.length > ROWS}`} label={`Discovered for ${pool}`} rows={rows} {...(found.length > ROWS && { rowsAtFirst: Math.ceil((ROWS * rows.length) / found.length) })} columns={COLUMNS} id={(_, at) => String(at)} isWide />}
                     {unloaded.has(pool) && (
                       <div className="actions">

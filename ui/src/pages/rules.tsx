@@ -39,7 +39,7 @@ const columns = (group: RuleGroup): Column<Rule>[] => [
     sort: (rule) => rule.name,
   },
   { title: 'Health', cell: (rule) => <Pill tone={findHealth(rule).tone}>{findHealth(rule).label}</Pill>, sort: (rule) => HEALTHS.indexOf(findHealth(rule)) },
-  { title: 'State', cell: (rule) => rule.state && <><State of={rule} /> <Link to={historyLink(rule.name)}>History</Link></> },
+  { title: 'State', cell: (rule) => rule.state && <><State of={rule} /> <Link to={historyLink(rule.name, rule.labels)}>History</Link></> },
   { title: 'Last evaluation', isNumber: true, cell: (rule) => ago(rule.lastEvaluation) },
   { title: 'Duration', isNumber: true, cell: (rule) => seconds(rule.evaluationTime), sort: (rule) => rule.evaluationTime },
 ];

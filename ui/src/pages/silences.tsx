@@ -61,7 +61,7 @@ export default function SilencesPage() {
       {filter !== null && <SilenceForm key={filter} first={newSilence(filter, params.get('comment') ?? '')} onDone={open} />}
       {edited && <SilenceForm key={edited.id} edited={edited} onDone={open} />}
       {copied && <SilenceForm key={copied.id} first={copySilence(copied)} onDone={open} />}
-      {missing && <Notice tone="warn">There is no silence {params.get(missing)} here. It may have expired long ago.</Notice>}
+      {missing && <Notice tone="warn">There is no silence {params.get(missing)} here. It may have expired long ago, or belong to another tenant or the platform.</Notice>}
       {error ? <Fault error={error} /> : null}
       {!data && !error && <Loading />}
       {data && data.length > 0 && (

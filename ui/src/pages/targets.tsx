@@ -6,7 +6,7 @@ import { useAddressField } from '../address';
 import { type Target, type Targets, useApi } from '../api';
 import { useOwnAmongMany, useOwnLabels } from '../clusters/known';
 import { FilterField, FilterSelect, isChosen, useFilter } from '../filter';
-import { ago, count, quoted, seconds } from '../format';
+import { ago, count, plural, quoted, seconds } from '../format';
 import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill, Yaml } from '../parts';
 import { EmptyJobs, FailingJobs, listEmptyJobs, MONITOR_KINDS, RejectedResources } from '../resources';
 
@@ -86,7 +86,7 @@ export default function TargetsPage() {
                 <FilterSelect label="State" choices={['up', 'down', 'unknown']} value={state} onChange={setState} />
                 <FilterSelect label="Job" choices={pools} value={pool} onChange={setPool} />
               </div>
-              <div role="status" className="visually-hidden">{found.length} targets shown</div>
+              <div role="status" className="visually-hidden">{plural(found.length, 'target')} shown</div>
               {found.length === 0 && <Empty title="No target matches the filter">There are {all.length} in all.</Empty>}
               {pools.map((name) => {
                 const rows = found.filter((target) => target.scrapePool === name).toSorted((a, b) => Number(b.health === 'down') - Number(a.health === 'down'));

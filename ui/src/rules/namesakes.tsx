@@ -19,13 +19,7 @@ interface Namesake {
 }
 
 function groupBy<T>(items: T[], makeKey: (item: T) => string): T[][] {
-  const lists = new Map<string, T[]>();
-  for (const item of items) {
-    const list = lists.get(makeKey(item));
-    if (list) list.push(item);
-    else lists.set(makeKey(item), [item]);
-  }
-  return [...lists.values()];
+  return [...Map.groupBy(items, makeKey).values()];
 }
 
 export const countClusters = (groups: RuleGroup[]) => new Set(groups.map((group) => group.cluster?.name)).size;

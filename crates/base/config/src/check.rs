@@ -102,7 +102,9 @@ impl ConfigErrors {
         // YAML takes `password:abc` for one key, and its end must not be shown.
         let name = key.value.split([':', '=']).next().unwrap_or_default();
         let message = match nearest(name, known) {
-            _ if name != key.value && known.contains(&name) => "a colon and a space must follow the key".to_owned(),
+            _ if name != key.value && known.contains(&name) => {
+                "a colon and a space must follow the key".to_owned()
+            }
             Some(meant) => format!("unknown key, did you mean {meant:?}?"),
             None => {
                 // Prometheus's many discovery keys would make the list too long.

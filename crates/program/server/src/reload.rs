@@ -115,6 +115,7 @@ pub(crate) fn prepare(
     let alertmanager = alertmanager.map(|(notifier, file)| AlertmanagerFile {
         file: file.to_owned(),
         notifier,
+        report: Arc::clone(&report),
         error: None,
     });
     let metrics = ReloadMetrics::default();

@@ -7,11 +7,13 @@ use notifier::{NotifierRole, NotifierSetup};
 use tracing::{error, info};
 
 use super::ReloadResult;
+use super::report::SettingsReport;
 
 /// The file, and the notifier that uses it.
 pub(super) struct AlertmanagerFile {
     pub(super) file: PathBuf,
     pub(super) notifier: Arc<NotifierRole>,
+    pub(super) report: Arc<SettingsReport>,
     /// The last error, which is logged once unless a reload is requested.
     pub(super) error: Option<String>,
 }
@@ -23,6 +25,7 @@ impl AlertmanagerFile {
             Ok(setup) => {
                 if self.error.take().is_some() || is_asked || !self.notifier.has(&setup) {
                     self.notifier.replace(setup);
+                    self.report.set_alertmanager_error(None);
                     info!(file = %self.file.display(), "Completed loading of configuration file");
                 }
                 Ok(())
@@ -33,6 +36,7 @@ impl AlertmanagerFile {
                 if is_asked || self.error.as_ref() != Some(&message) {
                     error!(error = message, "invalid Alertmanager configuration; keeping the previous one");
                 }
+                self.report.set_alertmanager_error(Some(message.clone()));
                 self.error = Some(message);
                 Err(error.into())
             }

@@ -102,6 +102,11 @@ impl SettingsReport {
         self.redacted.write().reload_error = Some(error.to_owned());
     }
 
+    /// Notes why the Alertmanager's file was refused, or that it was not.
+    pub(super) fn set_alertmanager_error(&self, error: Option<String>) {
+        self.redacted.write().alertmanager_error = error;
+    }
+
     async fn follow(self: Arc<Self>, session: Arc<ClusterSession>) {
         let mut states = session.known().await.watch();
         let mut ticks = tokio::time::interval(AGREEMENT_TIMEOUT);

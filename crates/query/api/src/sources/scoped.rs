@@ -97,7 +97,9 @@ fn keep_own(rule: &mut Rule, caller: &Caller, wanted: AlertList) -> bool {
     if !is_own {
         // An error or a warning may name any series, and a missing metric tells of all tenants.
         rule.last_error.clear();
-        rule.template_error.clear();
+        if !rule.template_error.is_empty() {
+            rule.template_error = "a template fails; the reason is not shown to tenants".to_owned();
+        }
         rule.blind_spots.warnings.clear();
         rule.blind_spots.missing_metrics.clear();
     }
@@ -155,6 +157,13 @@ mod tests {
             let alarm = Rule { kind, ..Rule::default() };
             assert_eq!(is_about_own_resource(&alarm, &make_caller(label)), is_shown, "{label}: {labels:?}");
         }
+    }
+
+    #[test]
+    fn a_tenant_learns_that_a_template_of_the_platform_fails_but_not_why() {
+        let mut rule = Rule { template_error: "summary: bank".to_owned(), ..Rule::default() };
+        keep_own(&mut rule, &make_caller("namespace"), AlertList::Listed);
+        assert_eq!(rule.template_error, "a template fails; the reason is not shown to tenants");
     }
 
     #[test]

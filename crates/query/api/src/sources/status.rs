@@ -54,6 +54,8 @@ pub struct DisplayedConfig {
     pub loaded_ms: TimestampMs,
     /// Why a later one was refused.
     pub reload_error: Option<String>,
+    /// Why the file of this process's Alertmanager was refused.
+    pub alertmanager_error: Option<String>,
     /// Settings of the files or flags that are not in force.
     pub not_applied: Vec<UnappliedSetting>,
     /// External labels that the cluster had before, and that still mean it.

@@ -88,7 +88,7 @@ pub(crate) async fn runtime_info(api: Arc<QueryApi>, _: Params) -> Result<ApiRes
         server_time: api.queries.now_ms(),
         last_config_time: config.loaded_ms,
         storage_retention: retention,
-        reload_config_success: config.reload_error.is_none(),
+        reload_config_success: config.reload_error.is_none() && config.alertmanager_error.is_none(),
     };
     Ok(ApiResponse::from_data(1, info))
 }
@@ -104,9 +104,10 @@ pub(crate) async fn flags(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, 
 /// Answers requests for `/api/v1/status/config`: Prometheus's `yaml`, and `reloadError`, `notApplied` and `formerExternalLabels` if there are any.
 pub(crate) async fn config(api: Arc<QueryApi>, _: Params) -> Result<ApiResponse, ApiError> {
     let config = api.status.config.read().clone();
+    let errors = config.reload_error.into_iter().chain(config.alertmanager_error);
     let data = ConfigJson {
         yaml: config.yaml,
-        reload_error: config.reload_error,
+        reload_error: errors.reduce(|one, other| format!("{one}; {other}")),
         not_applied: config.not_applied,
         former_external_labels: config.former_labels,
     };
