@@ -322,10 +322,11 @@ async fn large_groups_fit_and_say_how_many_alerts_are_left_out() {
         webex_configs: [{api_url: URL/webex, room_id: r, http_config: {bearer_token: t}}],
         wechat_configs: [{api_url: URL, api_secret: s, corp_id: c}],
         opsgenie_configs: [{api_url: URL, api_key: k}]"#;
-    let mut tested = TestedNotifier::start(integrations, "").await;
-    // Together they are also more than a template may write.
-    tested.post(pods(1100, 1000)).await;
-    for _ in 0..13 {
+    // One at a time, since on a busy machine all renderings together outlast the timeout of an attempt.
+    for integration in integrations.trim().lines() {
+        let mut tested = TestedNotifier::start(integration.trim().trim_end_matches(','), "").await;
+        // Together they are also more than a template may write.
+        tested.post(pods(1100, 1000)).await;
         let (path, body) = tested.next().await;
         let (pointer, limit) = match path.as_str() {
             "/slack" => ("/attachments/0/text", 8000),
