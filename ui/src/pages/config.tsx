@@ -27,7 +27,7 @@ export default function ConfigPage() {
     <Page title="Configuration" aside={copying}>
       {runtime?.reloadConfigSuccess === false && (
         <Notice tone="bad" title="The last reload failed">
-          The file keeps its last valid version. The configuration below was loaded at {time(Date.parse(runtime.lastConfigTime))}.
+          The last valid version of the refused file stays in force. The configuration below was loaded at {time(Date.parse(runtime.lastConfigTime))}.
           <div className="mono wraps">
             <Long text={config.data?.data.reloadError ?? ''} />
           </div>
