@@ -16,6 +16,13 @@ pub type SpannedText = Spanned<String>;
 /// The type of every key whose value must not be shown.
 pub type SecretText = Spanned<Secret>;
 
+/// A key that its section does not know.
+#[derive(Clone, Debug)]
+pub struct UnknownKey {
+    pub(crate) text: SpannedText,
+    pub(crate) has_value: bool,
+}
+
 /// Returns a text unless it is blank.
 pub fn given(text: Option<SpannedText>) -> Option<String> {
     text.map(|text| text.value).filter(|text| !text.is_empty())
@@ -95,10 +102,11 @@ impl ConfigErrors {
     }
 
     /// Notes an unknown key, with the one that was probably meant.
-    pub fn unknown(&mut self, path: &KeyPath, key: &SpannedText, known: &[&'static str]) {
+    pub fn unknown(&mut self, path: &KeyPath, key: &UnknownKey, known: &[&'static str]) {
         if self.ignores_unknown_keys {
             return;
         }
+        let UnknownKey { text: key, has_value } = key;
         // YAML takes `password:abc` for one key, and its end must not be shown.
         let name = key.value.split([':', '=']).next().unwrap_or_default();
         let message = match nearest(name, known) {
@@ -106,6 +114,11 @@ impl ConfigErrors {
                 "a colon and a space must follow the key".to_owned()
             }
             Some(meant) => format!("unknown key, did you mean {meant:?}?"),
+            // In `{password: ab,cd}`, the end of the password is such a key.
+            None if !has_value => {
+                let message = "unknown key without a value: remove it, or quote a value that has a comma";
+                return self.at(path, key, message);
+            }
             None => {
                 // Prometheus's many discovery keys would make the list too long.
                 let usual = known.iter().copied().filter(|known| !known.ends_with("_sd_configs"));

@@ -13,7 +13,7 @@ pub use serde_saphyr::Spanned;
 
 pub use self::opaque::OpaqueValue;
 pub use self::value::{Parameters, YamlValue, name_of, read_field};
-pub use crate::check::{ConfigErrors, KeyPath, SecretText, SpannedText, given, texts};
+pub use crate::check::{ConfigErrors, KeyPath, SecretText, SpannedText, UnknownKey, given, texts};
 pub use crate::labels::{RawLabels, check as check_labels};
 pub use crate::raw::{File, HttpKeys, Sigv4, TlsConfig};
 pub use crate::redacted::{Redact, RedactedValue};
@@ -32,7 +32,7 @@ pub trait Section: Clone + fmt::Debug + Default {
     fn read_key(&mut self, key: &str, value: &mut dyn ValueReader) -> bool;
 
     /// Keeps an unknown key, to be reported together with all other errors.
-    fn keep_unknown(&mut self, key: SpannedText);
+    fn keep_unknown(&mut self, key: UnknownKey);
 
     /// Notes the given keys that are unknown, not supported yet, or without effect.
     fn report(&self, path: &KeyPath, errors: &mut ConfigErrors);
@@ -69,7 +69,7 @@ macro_rules! section {
             $($(pub $shared: $section,)*)?
             $($($unsupported: Option<$crate::schema::Spanned<$crate::schema::OpaqueValue>>,)*)?
             $($($ignored: Option<$crate::schema::Spanned<$crate::schema::OpaqueValue>>,)*)?
-            unknown: Vec<$crate::schema::SpannedText>,
+            unknown: Vec<$crate::schema::UnknownKey>,
         }
 
         // `derive` refuses a generic struct with macros in its types.
@@ -142,7 +142,7 @@ macro_rules! section {
                 false
             }
 
-            fn keep_unknown(&mut self, key: $crate::schema::SpannedText) {
+            fn keep_unknown(&mut self, key: $crate::schema::UnknownKey) {
                 self.unknown.push(key);
             }
 
@@ -172,7 +172,8 @@ impl<S: Section> YamlValue for S {
         let given = value.section(&mut |key, value| {
             let name = key.value.as_deref().unwrap_or_default();
             if !section.read_key(name, value) {
-                section.keep_unknown(SpannedText::new(name.to_owned(), key.referenced, key.defined));
+                let text = SpannedText::new(name.to_owned(), key.referenced, key.defined);
+                section.keep_unknown(UnknownKey { text, has_value: value.skip() });
             }
         });
         given.then_some(section)

@@ -41,6 +41,8 @@ pub trait ValueReader {
     fn tree(&mut self) -> Option<YamlTree>;
     /// Reads a value of any shape without keeping it.
     fn opaque(&mut self) -> Option<OpaqueValue>;
+    /// Skips a value of any shape, and returns whether there was one.
+    fn skip(&mut self) -> bool;
     /// Reads the settings of an object store.
     fn store_settings(&mut self) -> Option<StoreSettings>;
     /// Reads a selector as Kubernetes writes it.
@@ -132,6 +134,10 @@ impl<'de, D: Deserializer<'de>> ValueReader for SerdeReader<'de, D> {
 
     fn opaque(&mut self) -> Option<OpaqueValue> {
         self.optional()
+    }
+
+    fn skip(&mut self) -> bool {
+        self.optional::<IgnoredAny>().is_some()
     }
 
     fn store_settings(&mut self) -> Option<StoreSettings> {

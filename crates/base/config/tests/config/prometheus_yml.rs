@@ -145,6 +145,10 @@ fn what_cannot_be_read_names_line_column_and_what_was_meant() {
             "scrape_configs[0].basic_auth.pasword: unknown key, did you mean \"password\"? (line 2, column 43)",
         ),
         (
+            "scrape_configs:\n- {job_name: a, basic_auth: {username: u, password: hun,ter2}}\n",
+            "scrape_configs[0].basic_auth: unknown key without a value: remove it, or quote a value that has a comma (line 2, column 57)",
+        ),
+        (
             "global: {scrape_interval: 1s, scrape_interval: 2s}",
             "line 1, column 31: key \"scrape_interval\" is given twice",
         ),
