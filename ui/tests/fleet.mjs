@@ -54,6 +54,21 @@ await play({
     await rules.getByText('The metric upp has no series.').waitFor();
   },
 
+  async 'keep the chosen cluster in the history'(page) {
+    const lines = page.getByRole('group', { name: 'History of Errors' }).locator('.history-line');
+    await page.goto(`${norn}/rules?cluster=us&filter=alertname%3DErrors`);
+    await page.getByRole('link', { name: 'History' }).click();
+    await lines.filter({ hasText: 'cluster="us"' }).waitFor();
+    assert.equal(await lines.count(), 1);
+    await page.getByLabel('Cluster', { exact: true }).selectOption('all');
+    await lines.filter({ hasText: 'cluster="eu"' }).waitFor();
+    await page.goto(`${norn}/alerts?cluster=eu`);
+    await page.getByRole('link', { name: 'What fired before', exact: true }).click();
+    await page.getByRole('link', { name: 'Errors' }).click();
+    await lines.filter({ hasText: 'cluster="eu"' }).waitFor();
+    assert.equal(await lines.count(), 1);
+  },
+
   async 'find the own targets by their cluster'(page) {
     await page.goto(`${norn}/targets?${new URLSearchParams({ search: 'cluster="eu"' })}`);
     await page.getByText(/^1 shown/).waitFor();

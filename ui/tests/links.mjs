@@ -10,7 +10,7 @@ const drawn = (page) => page.getByRole('group', { name: 'Lines' }).getByRole('bu
 
 await push('eight', range(8).map((at) => [{ at: String(at) }, at]));
 await push('disk_full', [[{ disk: 'a' }, 1]]);
-await api('v2/alerts', [{ endsAt: inHours(1), labels: { alertname: 'Unsent' } }]);
+await api('v2/alerts', [{ endsAt: inHours(1), labels: { alertname: 'Unsent' } }, ...['yes', 'maybe'].map((linked) => ({ endsAt: inHours(1), labels: { alertname: 'Linked', linked } }))]);
 const silence = await addSilence({ linked: 'yes' }, 'linked');
 await addSilence({ linked: 'no' }, 'another');
 
@@ -50,6 +50,11 @@ await playOnBothDevices({
     await page.goto(`${norn}/query#/silences?filter=%7Blinked%3D%22no%22%7D`);
     await rowsOf(page, 'Active and pending silences').filter({ hasText: 'another' }).waitFor();
     assert.equal(await rowsOf(page, 'Active and pending silences').count(), 1);
+    for (const [states, linked] of [['silenced=false&inhibited=false&active=true', 'maybe'], ['silenced=true&inhibited=false&active=false', 'yes']]) {
+      await page.goto(`${norn}/query#/alerts?${states}&filter=alertname%3DLinked`);
+      await rowsOf(page, 'Alerts of Linked').filter({ hasText: `linked="${linked}"` }).waitFor();
+      assert.equal(await rowsOf(page, 'Alerts of Linked').count(), 1);
+    }
     await page.goto(`${norn}/query#/alerts?receiver=closed&filter=alertname%3DUnsent`);
     await page.getByRole('alert').filter({ hasText: 'failed' }).waitFor();
     await seeInWindow(page.getByRole('button', { name: 'Acknowledge' }));

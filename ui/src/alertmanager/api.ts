@@ -154,6 +154,8 @@ export function receiverOfPattern(pattern: string): string {
 export function placeOfHash(hash: string): string | null {
   const [, path = '', query] = /^#\/([^?]*)(?:\?(.*))?$/s.exec(hash) ?? [];
   const params = new URLSearchParams(query);
+  if (params.get('active') === 'false') params.set('state', 'suppressed');
+  else if (params.get('silenced') === 'false' && params.get('inhibited') !== 'true') params.set('state', 'active');
   if (path === 'alerts' || path === 'status') return `/${path}?${params}`;
   const [isOfSilences, id, edit] = /^silences(?:\/([^/]+)(\/edit)?)?\/?$/.exec(path) ?? [];
   if (!isOfSilences) return null;

@@ -35,14 +35,18 @@ interface Span extends Period {
   nowMs: number;
 }
 
-function linkTo(history: string, ...filters: string[]): string {
-  return `/alerts?${new URLSearchParams({ history, filter: filters.filter(Boolean).join(' ') })}`;
+/** Returns the cluster that the field of Alerts or Rules has chosen. */
+const chosenCluster = () => new URLSearchParams(location.search).get('cluster');
+
+export function linkToPast(history: string, ...filters: string[]): string {
+  const cluster = chosenCluster();
+  return `/alerts?${new URLSearchParams({ history, filter: filters.filter(Boolean).join(' '), ...(cluster && { cluster }) })}`;
 }
 
 /** Returns the page with the past of a rule's alerts. The labels without templates tell it from rules of the same name. */
 export function historyLink(alertname: string, labels: Labels = {}): string {
   const fixed = Object.entries(labels).filter(([, value]) => !value.includes('{{'));
-  return linkTo('7d', matchersText(matchersOf({ alertname, ...Object.fromEntries(fixed) })));
+  return linkToPast('7d', matchersText(matchersOf({ alertname, ...Object.fromEntries(fixed) })));
 }
 
 /** Makes one series of all with the same name. */
@@ -72,13 +76,14 @@ export function Timeline({ name, filter, range: chosen, onRange, intervalMs }: T
   // Words are searched here, which needs all labels.
   const query = name === undefined && filter.words.length === 0 ? `max by (alertname) (${firing})` : firing;
   const { areMany } = useClusters().known;
-  const params = { query, start: (span.startMs + stepMs) / 1000, end: endMs / 1000, step: stepMs / 1000, limit: SERIES_MAX, partial_response: areMany ? 'true' : undefined };
+  const cluster = chosenCluster();
+  const params = { ...(cluster && { clusters: cluster }), query, start: (span.startMs + stepMs) / 1000, end: endMs / 1000, step: stepMs / 1000, limit: SERIES_MAX, partial_response: areMany ? 'true' : undefined };
   const answer = useQuery({
     queryKey: ['history', params, nowMs],
     queryFn: ({ signal }) => ask<{ result: MatrixSeries[] }>('query_range', params, { signal, method: 'POST' }),
   });
   const titleOf = ({ metric }: MatrixSeries) =>
-    name === undefined ? <Link to={linkTo(range.value, matchersText([...matchersOf(metric), ...filter.matchers]), ...filter.words.map(quoted))}>{metric.alertname}</Link> : <LabelList labels={metric} without={['alertstate']} />;
+    name === undefined ? <Link to={linkToPast(range.value, matchersText([...matchersOf(metric), ...filter.matchers]), ...filter.words.map(quoted))}>{metric.alertname}</Link> : <LabelList labels={metric} without={['alertstate']} />;
   const draw = (result: MatrixSeries[]) => {
     const found = result.filter(({ metric }) => filter.hasWords(metric));
     if (found.length > 0) return <Lines name={name} series={name === undefined ? joinByName(found) : found} titleOf={titleOf} span={span} />;

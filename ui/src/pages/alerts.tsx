@@ -9,7 +9,7 @@ import { useAddressField } from '../address';
 import type { RulesAndAlarms } from '../alarms';
 import { ALERT_LIMIT, receiverOfPattern } from '../alertmanager/api';
 import { Group, severityTone } from '../alertmanager/group';
-import { Timeline } from '../alertmanager/history';
+import { linkToPast, Timeline } from '../alertmanager/history';
 import { type Knowledge, useKnowledge } from '../alertmanager/knowledge';
 import { type AlertGroup, bySeverity, clusterName, select, triage, type Triaged } from '../alertmanager/triage';
 import { FailedNotifications, FailingRules } from '../alertmanager/trouble';
@@ -33,6 +33,7 @@ const SEVERITIES_MAX = 6;
 
 const STATES = {
   firing: (alert: Triaged) => alert.state === 'firing',
+  active: (alert: Triaged) => alert.state === 'firing' && !alert.isSuppressed,
   undelivered: (alert: Triaged) => alert.isUndelivered,
   suppressed: (alert: Triaged) => alert.isSuppressed,
   muted: (alert: Triaged) => alert.isMuted,
@@ -50,12 +51,17 @@ export default function AlertsPage() {
 function Past({ range, onRange }: { range: string; onRange: (range: string) => void }) {
   const [text, setText] = useAddressField('filter');
   const filter = useFilter(text);
+  const [cluster, setCluster] = useAddressField('cluster');
+  const { all, areMany } = useClusters().known;
   const rules = useApi<RulesAndAlarms>('rules', { type: 'alert', exclude_alerts: 'true' });
   const name = filter.matchers.find((matcher) => matcher.name === 'alertname' && matcher.isEqual && !matcher.isRegex)?.value;
   const groups = rules.data?.data.groups.filter((group) => name === undefined || group.rules.some((rule) => rule.name === name)) ?? [];
   return (
     <Page title="What fired before" aside={<Link to="/alerts">Current alerts</Link>}>
-      <FilterField value={text} onChange={setText} filter={filter} example={EXAMPLE} />
+      <div className="toolbar">
+        <FilterField value={text} onChange={setText} filter={filter} example={EXAMPLE} />
+        {(areMany || cluster) && <FilterSelect label="Cluster" choices={all.map((one) => one.name)} value={cluster} onChange={setCluster} />}
+      </div>
       <Card>
         <Timeline name={name} filter={filter} range={range} onRange={onRange} intervalMs={Math.max(0, ...groups.map(({ interval }) => interval * 1000))} />
       </Card>
@@ -75,7 +81,7 @@ function Present() {
   const wantedMs = Math.max(EVERY_MS, Math.ceil(Math.max(ofRules, knowledge?.alerts.length ?? 0) / LOADED_PER_SECOND_MAX) * 1000);
   if (wantedMs !== everyMs) setEveryMs(wantedMs);
   return (
-    <Page title="Alerts" aside={<Link to={`/alerts?${new URLSearchParams({ history: '1d', filter: params.get('filter') ?? params.get('search') ?? '' })}`}>What fired before</Link>}>
+    <Page title="Alerts" aside={<Link to={linkToPast('1d', params.get('filter') ?? params.get('search') ?? '')}>What fired before</Link>}>
       <FailedNotifications />
       {everyMs > EVERY_MS && <p className="aside">With this many alerts loaded, the page refreshes every {duration(everyMs)}.</p>}
       <RejectedResources kinds={['PrometheusRule', 'AlertmanagerConfig']} />
