@@ -60,7 +60,7 @@ await play({
     await page.getByRole('link', { name: 'History' }).click();
     await lines.filter({ hasText: 'cluster="us"' }).waitFor();
     assert.equal(await lines.count(), 1);
-    await page.getByLabel('Cluster', { exact: true }).selectOption('all');
+    await page.getByRole('combobox', { name: 'Cluster' }).selectOption('all');
     await lines.filter({ hasText: 'cluster="eu"' }).waitFor();
     await page.goto(`${norn}/alerts?cluster=eu`);
     await page.getByRole('link', { name: 'What fired before', exact: true }).click();
