@@ -83,6 +83,7 @@ const PLAYS = {
     async 'see what fired in the others'(page) {
       await open(page, 'alerts?history=1d');
       await page.getByRole('group', { name: 'History of all alerts' }).getByRole('note').filter({ hasText: 'cluster "us"' }).waitFor();
+      await page.getByText('No firing was found, but this answer is incomplete.').waitFor();
     },
 
     async 'leave out the one that is away'(page, press) {

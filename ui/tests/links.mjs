@@ -50,7 +50,7 @@ await playOnBothDevices({
     await page.goto(`${norn}/query#/silences?filter=%7Blinked%3D%22no%22%7D`);
     await rowsOf(page, 'Active and pending silences').filter({ hasText: 'another' }).waitFor();
     assert.equal(await rowsOf(page, 'Active and pending silences').count(), 1);
-    for (const [states, linked] of [['silenced=false&inhibited=false&active=true', 'maybe'], ['silenced=true&inhibited=false&active=false', 'yes']]) {
+    for (const [states, linked] of [['silenced=false&inhibited=false&active=true', 'maybe'], ['silenced=true&inhibited=false&active=false', 'yes'], ['silenced=false&inhibited=true&active=true', 'maybe']]) {
       await page.goto(`${norn}/query#/alerts?${states}&filter=alertname%3DLinked`);
       await rowsOf(page, 'Alerts of Linked').filter({ hasText: `linked="${linked}"` }).waitFor();
       assert.equal(await rowsOf(page, 'Alerts of Linked').count(), 1);

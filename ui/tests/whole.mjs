@@ -88,7 +88,11 @@ await playOnBothDevices({
     assert.ok(await reload(`${config}  - { job_name: pods, static_configs: [{ targets: ${JSON.stringify(targets)} }], relabel_configs: [{ action: drop }] }\n`));
     await open(page, 'service-discovery');
     await page.getByText(/^50\d more dropped are not loaded/).waitFor();
+    const { promise: mayAnswer, resolve: answer } = Promise.withResolvers();
+    await page.route(/\/api\/v1\/targets$/, (route) => mayAnswer.then(() => route.continue()));
     await page.getByLabel('Filter').fill('pod-');
+    await page.getByText('more dropped are not loaded').waitFor({ state: 'detached' });
+    answer();
     await page.getByText('1,500 dropped; 1,500 shown').waitFor();
     assert.ok(await reload(config));
   },

@@ -154,8 +154,8 @@ export function receiverOfPattern(pattern: string): string {
 export function placeOfHash(hash: string): string | null {
   const [, path = '', query] = /^#\/([^?]*)(?:\?(.*))?$/s.exec(hash) ?? [];
   const params = new URLSearchParams(query);
-  if (params.get('active') === 'false') params.set('state', 'suppressed');
-  else if (params.get('silenced') === 'false' && params.get('inhibited') !== 'true') params.set('state', 'active');
+  const states = ['active', 'silenced', 'inhibited'].filter((state) => params.get(state) !== 'false');
+  if (states.length < 3) params.set('state', states.join(',') || 'none');
   if (path === 'alerts' || path === 'status') return `/${path}?${params}`;
   const [isOfSilences, id, edit] = /^silences(?:\/([^/]+)(\/edit)?)?\/?$/.exec(path) ?? [];
   if (!isOfSilences) return null;

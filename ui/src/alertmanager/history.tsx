@@ -87,6 +87,7 @@ export function Timeline({ name, filter, range: chosen, onRange, intervalMs }: T
   const draw = (result: MatrixSeries[]) => {
     const found = result.filter(({ metric }) => filter.hasWords(metric));
     if (found.length > 0) return <Lines name={name} series={name === undefined ? joinByName(found) : found} titleOf={titleOf} span={span} />;
+    if (answer.data?.warnings.length) return <p className="aside">No firing was found, but this answer is incomplete.</p>;
     const isFiltered = filter.words.length > 0 || filter.fault || filter.matchers.some((matcher) => matcher.name !== 'alertname' || name === undefined);
     return <p className="aside">{isFiltered ? 'No firing in this time matches the filter. Only labels are stored, not annotations.' : 'No firing is stored for this time.'}</p>;
   };

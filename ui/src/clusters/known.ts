@@ -56,6 +56,8 @@ export interface KnownClusters {
 }
 
 const EVERY_MS = 5000;
+/** One object, so that memos see no change. */
+const NO_LABELS: Labels = {};
 /** Whether there were several at the last visit: until it is known, the first query is asked as it was then. */
 const KEY = 'norn.clusters';
 
@@ -90,11 +92,11 @@ export function useClusters() {
   });
   const others = (stores.data?.data.query ?? []).flatMap(clustersOf);
   const own = status.data?.data;
-  const named = useCaller()?.clusters?.map(({ name, own: isOwn }): KnownCluster => ({ name, labels: {}, isOwn }));
+  const named = useCaller()?.clusters?.map(({ name, own: isOwn }): KnownCluster => ({ name, labels: NO_LABELS, isOwn }));
   // Beside others it goes by its label, as they do: clusters that were not given a name all have the same one.
   const ownName = (others.length > 0 && own?.externalLabels?.cluster) || own?.name;
   const startMs = stores.data?.data.store?.[0]?.minTime;
-  const all = named ?? (own && ownName ? [{ name: ownName, labels: own.externalLabels ?? {}, isOwn: true, ...(startMs !== undefined && { startMs }) }, ...others] : others);
+  const all = named ?? (own && ownName ? [{ name: ownName, labels: own.externalLabels ?? NO_LABELS, isOwn: true, ...(startMs !== undefined && { startMs }) }, ...others] : others);
   const isTold = named !== undefined || (own !== undefined && stores.data !== undefined);
   const areMany = isTold ? all.length > 1 : recall(KEY) === 'many';
   useEffect(() => {
@@ -112,7 +114,7 @@ export function useOwnAmongMany(): KnownCluster | undefined {
 
 /** Returns the external labels of the own cluster. Filters match them, although the own lists do not show them. */
 export function useOwnLabels(): Labels {
-  return useClusters().known.all.find(({ isOwn }) => isOwn)?.labels ?? {};
+  return useClusters().known.all.find(({ isOwn }) => isOwn)?.labels ?? NO_LABELS;
 }
 
 /** Returns whether the choice of clusters includes the own one. */

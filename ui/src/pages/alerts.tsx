@@ -36,6 +36,8 @@ const STATES = {
   active: (alert: Triaged) => alert.state === 'firing' && !alert.isSuppressed,
   undelivered: (alert: Triaged) => alert.isUndelivered,
   suppressed: (alert: Triaged) => alert.isSuppressed,
+  silenced: (alert: Triaged) => Boolean(alert.known?.status.silencedBy.length),
+  inhibited: (alert: Triaged) => Boolean(alert.known?.status.inhibitedBy.length),
   muted: (alert: Triaged) => alert.isMuted,
   pending: (alert: Triaged) => alert.state === 'pending',
 };
@@ -60,7 +62,7 @@ function Past({ range, onRange }: { range: string; onRange: (range: string) => v
     <Page title="What fired before" aside={<Link to="/alerts">Current alerts</Link>}>
       <div className="toolbar">
         <FilterField value={text} onChange={setText} filter={filter} example={EXAMPLE} />
-        {(areMany || cluster) && <FilterSelect label="Cluster" choices={all.map((one) => one.name)} value={cluster} onChange={setCluster} />}
+        {(areMany || cluster) && <FilterSelect label="Cluster" choices={all.map((one) => one.labels.cluster ?? one.name)} value={cluster} onChange={setCluster} />}
       </div>
       <Card>
         <Timeline name={name} filter={filter} range={range} onRange={onRange} intervalMs={Math.max(0, ...groups.map(({ interval }) => interval * 1000))} />
@@ -193,7 +195,7 @@ function Filtered({ groups, alerts, knowledge, areMany }: { groups: AlertGroup[]
     const matches = (alert: Triaged) => filter.matches({ ...alert.source?.group.cluster?.labels, ...alert.known?.labels, ...alert.labels }, ...Object.values(alert.annotations));
     return select(groups, (alert) => hasState(alert) && (!cluster || clusterName(alert) === cluster) && (!receiver || !knowledge || alert.receivers.includes(receiver)) && matches(alert));
   }, [groups, state, cluster, receiver, knowledge, filter]);
-  const isUnknownLeftOut = (receiver !== '' || ['undelivered', 'suppressed', 'muted'].includes(state)) && alerts.some((alert) => alert.isDeliveryUnknown);
+  const isUnknownLeftOut = (receiver !== '' || /undelivered|suppressed|silenced|inhibited|muted/.test(state)) && alerts.some((alert) => alert.isDeliveryUnknown);
   const matching = shown.reduce((sum, group) => sum + group.alerts.length, 0);
   return (
     <>

@@ -1,14 +1,15 @@
 // What was discovered, with the labels before relabeling and what relabeling made of them.
 
 import { Button } from '@mantine/core';
+import { useMemo } from 'react';
 
 import { useAddressField } from '../address';
 import { type Labels, type Targets, useApi } from '../api';
 import { useCaller } from '../caller';
-import { useClusters, useOwnAmongMany, useOwnLabels } from '../clusters/known';
+import { useClusters, useOwnLabels } from '../clusters/known';
 import { FilterField, FilterSelect, isChosen, useFilter } from '../filter';
 import { count, plural } from '../format';
-import { Answered, Card, type Column, DataTable, Empty, LabelList, More, Page, Pill } from '../parts';
+import { Answered, Card, type Column, DataTable, Empty, LabelList, Loading, More, Page, Pill } from '../parts';
 import { EmptyJobs, FailingJobs, listEmptyJobs, MONITOR_KINDS, RejectedResources } from '../resources';
 
 const EVERY_MS = 15_000;
@@ -101,16 +102,25 @@ export default function DiscoveryPage() {
   const [state, setState] = useAddressField('state');
   const filter = useFilter(text);
   const ownLabels = useOwnLabels();
-  const own = useOwnAmongMany();
   const { areMany } = useClusters().known;
   const isTenant = useCaller()?.tenants !== undefined;
   const [job, setJob] = useAddressField('pool');
   const isSearched = text.trim() !== '' && isChosen('dropped', state);
   const targets = useApi<Targets>('targets', job ? { scrapePool: job } : isSearched ? {} : { dropped_limit: String(DROPPED_LIMIT) }, isSearched && !job ? ALL_EVERY_MS : EVERY_MS);
+  const listed = targets.data?.data;
+  // Searching thousands of targets takes too long to repeat it at every key.
+  const { all, found } = useMemo(() => {
+    const each: Found[] = [
+      ...(listed?.activeTargets ?? []).map((one) => ({ pool: one.scrapePool, discovered: one.discoveredLabels, labels: one.remote ? one.labels : { ...(areMany && ownLabels), ...one.labels }, isRemote: one.remote === true })),
+      ...(listed?.droppedTargets ?? []).map((one) => ({ pool: one.scrapePool, discovered: one.discoveredLabels, labels: null })),
+    ];
+    const isMeant = (one: Found) => [one.discovered, one.labels].some((labels) => labels && filter.matches({ ...(!one.isRemote && ownLabels), ...one.discovered, ...labels }, one.pool));
+    return { all: each, found: each.filter((one) => isChosen(one.labels ? 'active' : 'dropped', state) && isMeant(one)) };
+  }, [listed, filter, state, areMany, ownLabels]);
   return (
     <Page title="Service discovery">
       <RejectedResources kinds={MONITOR_KINDS} />
-      <FailingJobs of={targets.data?.data} />
+      <FailingJobs of={listed} />
       {isTenant && <p className="aside">Tenants see no dropped targets, and errors of discovery only for their own monitors.</p>}
       {job && (
         <div className="actions">
@@ -121,15 +131,10 @@ export default function DiscoveryPage() {
       )}
       <Answered of={targets}>
         {(told) => {
-          const all: Found[] = [
-            ...told.activeTargets.map((one) => ({ pool: one.scrapePool, discovered: one.discoveredLabels, labels: one.remote ? one.labels : { ...own?.labels, ...one.labels }, isRemote: one.remote === true })),
-            ...told.droppedTargets.map((one) => ({ pool: one.scrapePool, discovered: one.discoveredLabels, labels: null })),
-          ];
           const empty = listEmptyJobs(told.droppedTargetCounts, told.activeTargets);
           if (all.length === 0 && empty.length > 0) return <EmptyJobs jobs={empty} />;
           if (all.length === 0 && job) return <Empty title={`There is no job ${job} here`} />;
           if (all.length === 0) return <Empty title="Nothing was discovered">Name targets under scrape_configs in the configuration file.</Empty>;
-          const found = all.filter((one) => isChosen(one.labels ? 'active' : 'dropped', state) && [one.discovered, one.labels].some((labels) => labels && filter.matches({ ...(!one.isRemote && ownLabels), ...one.discovered, ...labels }, one.pool)));
           const unloaded = countUnloaded(told);
           const pools = [...new Set([...found.map((one) => one.pool), ...unloaded.keys()])].sort();
           return (
@@ -147,7 +152,8 @@ export default function DiscoveryPage() {
                 return (
                   <Card key={pool} title={pool} aside={`${plural(scraped, 'target')} scraped${isTenant ? '' : `, ${count(dropped)} dropped`}${text || state ? `; ${count(rows.length)} shown` : ''}`}>
                     {rows.length > 0 && <DataTable key={`${job} ${found.length > ROWS}`} label={`Discovered for ${pool}`} rows={rows} {...(found.length > ROWS && { rowsAtFirst: Math.ceil((ROWS * rows.length) / found.length) })} columns={COLUMNS} id={(_, at) => String(at)} isWide />}
-                    {unloaded.has(pool) && (
+                    {unloaded.has(pool) && targets.isPlaceholderData && <Loading />}
+                    {unloaded.has(pool) && !targets.isPlaceholderData && (
                       <div className="actions">
                         {count(unloaded.get(pool)!)} more dropped are not loaded{isSearched && ', so the filter does not search them'}.{job && !areMany && ' The job’s keep_dropped_targets limits the list.'}
                         {!job && (

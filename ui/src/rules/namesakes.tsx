@@ -5,7 +5,7 @@ import { Link } from 'react-router';
 import { historyLink } from '../alertmanager/history';
 import { ruleLink } from '../alertmanager/source';
 import type { Rule, RuleGroup } from '../api';
-import { plural } from '../format';
+import { plural, selector } from '../format';
 import { type Column, DataTable, Pill } from '../parts';
 import { findHealth, HEALTHS, Problems, rankRules, State } from './health';
 
@@ -64,7 +64,7 @@ const COLUMNS: Column<Namesake[]>[] = [
     title: 'Rule',
     cell: (row) => (
       <>
-        <strong>{row[0]!.rule.name}</strong> {row[0]!.rule.type === 'alerting' && <><span className="label">alert</span> <Link to={historyLink(row[0]!.rule.name)}>History</Link></>}
+        <strong>{row[0]!.rule.name}</strong> {row[0]!.rule.type === 'alerting' && <><span className="label">alert</span> <Link to={historyLink(row[0]!.rule.name, row.every(({ rule }) => selector(rule.labels ?? {}) === selector(row[0]!.rule.labels ?? {})) ? row[0]!.rule.labels : {})}>History</Link></>}
         {groupBy(row, ({ rule }) => rule.query).map((same) => same[0]!).map(({ id, group, rule }) => (
           <div key={id}>
             <Link className="mono" to={ruleLink(group, rule)}>{rule.query}</Link>
