@@ -10,6 +10,7 @@ has dropped, and a loss must be acknowledged. Needs ip, curl, nginx, openssl and
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -153,6 +154,11 @@ class Region:
         result = self.query(f'{{__name__=~".+"}}[1d] @ {end:.3f}')
         return {(str(sorted(series["metric"].items())), at, value) for series in result for at, value in series["values"]}
 
+    def read_recoverable_until(self) -> float:
+        with urlopen(f"{self.url}/metrics", timeout=HUNG_SECONDS) as response:
+            found = re.search(r'recoverable_until_timestamp_seconds{log="1"} (\S+)', response.read().decode())
+        return float(found[1]) if found else 0
+
     def push(self, metric: dict[str, object]) -> None:
         response = self.call("/v1/metrics", {"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]})
         assert not response.get("partialSuccess"), response
@@ -232,6 +238,9 @@ def expire_certificate(east: Region, west: Region) -> None:
     # These stand for the pods that came and went during a long outage.
     points = [make_point(time.time() - 6 * 3600, namespace="shop", pod=str(pod)) for pod in range(4 * SERIES_LIMIT)]
     east.push({"name": "dead", "gauge": {"dataPoints": points}})
+    pushed = time.time()
+    # The page's resend begins just before the failure, so it would not bring these old samples back.
+    until("the late samples in the bucket", lambda: east.read_recoverable_until() > pushed)
     east.work()
     east.issue_certificate(days=1)
     west.await_result(f"count(last_over_time(dead[1d])) == {len(points)}")
