@@ -103,6 +103,15 @@ pub(super) const NEWEST: &[AllowedDifference] = &[
     DUPLICATES,
     TWO_ERRORS,
     AllowedDifference {
+        reason: "of two faults in one query, a misplaced smoothed or anchored may be told instead of the other",
+        covers: |case, ours, theirs| {
+            let function = ours.error.split_once(" - not with ").map(|(_, function)| function.trim());
+            ours.status == 422
+                && theirs.status == 422
+                && function.is_some_and(|name| case.query.contains(name) && !theirs.error.contains(name))
+        },
+    },
+    AllowedDifference {
         reason: "of samples whose types do not fit an operator, Prometheus tells the last ones of a step alone",
         covers: |case, ours, theirs| {
             let mut ours = ours.clone();
