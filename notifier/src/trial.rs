@@ -1,7 +1,7 @@
 //! Tries a setup on one made-up alert, for `norn check route`: its groups, what would mute it, and its messages.
 //!
 //! The planner and the receivers do the work, as for a real alert. Nothing is stored. [`exchange`] shows or sends a message, and
-//! [`format`] makes it readable.
+//! [`mod@format`] makes it readable.
 
 mod exchange;
 mod format;

@@ -41,7 +41,7 @@ pub trait StateMachine: Send + 'static {
     ///
     /// # Errors
     /// If the bytes are malformed or a file is damaged; the group then stops on this node. [`ApplyError`] inside
-    /// [`io::Error::other`] says that a newer binary can read them.
+    /// `io::Error::other` says that a newer binary can read them.
     fn restore(&mut self, input: &mut dyn Read, files: &dyn SnapshotFiles) -> io::Result<()>;
 }
 
