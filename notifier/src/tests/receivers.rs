@@ -17,8 +17,8 @@ use tower::ServiceExt;
 
 use crate::{MemoryStore, NotifierConfig, NotifierRole, NotifierSetup};
 
-/// Far above what a notification takes here, for busy machines.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// It only ends hangs. PagerDuty's largest message takes a debug build three seconds, and ten times as long on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A notifier, and the server that `URL` stands for in its receivers. `/hang` never answers, `/limit` answers 429 except for the
 /// channel `#free`, and `/gone` 404. `/discord` answers 429 as Discord does to a URL without a version.
@@ -351,6 +351,8 @@ async fn large_groups_fit_and_say_how_many_alerts_are_left_out() {
         let count = if path == "/pagerduty" { r#""num_firing":1100"# } else { "[FIRING:1100]" };
         let has_title = !["/bott/sendMessage", "/webex", "/message/send"].contains(&path.as_str());
         assert!(body.contains(count) || !has_title, "{path}");
+        // Otherwise it goes on planning and retrying, on the thread of the next one.
+        tested.context.shutdown().cancel();
     }
 }
 

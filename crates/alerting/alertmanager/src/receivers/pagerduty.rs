@@ -159,24 +159,32 @@ impl Integration for Pagerduty {
             let renderer = if name.starts_with("num_") { &*every_alert } else { listing };
             value.rendered(&mut |template| renderer.text(template))
         };
-        let mut configured = self.details.clone();
-        configured.retain(|name, value| {
-            let sized =
-                |alerts| render(name, value, &*input.renderer.trial(alerts)).map(|value| json!(value));
-            // Trials report no failures, so the last run reports it.
-            !matches!(input.most_alerts(sized, fits), AlertsFit::Failed)
-                || value.rendered(&mut |template| input.text(template)).is_ok()
-        });
-        let make = |alerts| {
-            let listing = input.renderer.trial(alerts);
-            let mut details = BTreeMap::new();
-            for (name, value) in &configured {
-                details.insert(name.as_str(), render(name, value, &*listing)?);
-            }
-            details.extend(input.left_out(alerts).map(|note| ("left_out", YamlTree::Text(note))));
-            Ok(json!(details))
+        let fit = |configured: &[(&String, &YamlTree)]| {
+            let make = |alerts| {
+                let listing = input.renderer.trial(alerts);
+                let mut details = BTreeMap::new();
+                for (name, value) in configured {
+                    details.insert(name.as_str(), render(name, value, &*listing)?);
+                }
+                details.extend(input.left_out(alerts).map(|note| ("left_out", YamlTree::Text(note))));
+                Ok(json!(details))
+            };
+            input.most_alerts(make, fits)
         };
-        let details = match input.most_alerts(make, fits) {
+        let mut configured = Vec::from_iter(&self.details);
+        let mut fitted = fit(&configured);
+        // A search renders half a megabyte many times, so each detail gets its own only when one of them fails.
+        if matches!(fitted, AlertsFit::Failed) {
+            configured.retain(|(name, value)| {
+                let sized =
+                    |alerts| render(name, value, &*input.renderer.trial(alerts)).map(|value| json!(value));
+                // Trials report no failures, so the last run reports it.
+                !matches!(input.most_alerts(sized, fits), AlertsFit::Failed)
+                    || value.rendered(&mut |template| input.text(template)).is_ok()
+            });
+            fitted = fit(&configured);
+        }
+        let details = match fitted {
             AlertsFit::Fits(details) => details,
             AlertsFit::TooLarge(_) | AlertsFit::Failed => {
                 json!({ "error": "the details were left out: with them the message has more than 512 kB" })
