@@ -242,6 +242,34 @@ async fn the_name_of_a_region_chooses_its_clusters_on_any_route() {
 }
 
 #[tokio::test]
+async fn a_dead_region_does_not_hide_a_cluster_that_another_has_lost() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let (eu, mut us) = tokio::join!(start_leaf(dir, "eu", 1.0), start_leaf(dir, "us", 2.0));
+    let both = [labelled_entry("eu", &eu.address), labelled_entry("us", &us.address)];
+    let mut west = Hub::start(dir, "west", json!({"clusters": both})).await;
+    let through_west = [entry("west", &west.address), labelled_entry("us", &us.address)];
+    let mut east = Hub::start(dir, "east", json!({"clusters": through_west})).await;
+    let regions = [entry("west", &west.address), entry("east", &east.address)];
+    let top = Hub::start(dir, "top", json!({"clusters": regions})).await;
+    becomes(&top.norn, "sum(load)", "3").await;
+    until("both regions", async || {
+        let errors = top.errors().await;
+        if errors.is_empty() { Ok(()) } else { Err(errors) }
+    })
+    .await;
+    west.norn.kill();
+    top.wait_for_metric(r#"norn_querier_remote_up{entry="west"} 0"#).await;
+    us.norn.kill();
+    top.wait_for_error(r#"cluster "us""#).await;
+    assert!(!top.errors().await.contains(r#"cluster "eu""#), "the error of west stands for it");
+    // Now `east` knows only the entries' names and labels.
+    east.restart().await;
+    top.wait_for_error(r#"cluster "west""#).await;
+    top.wait_for_error(r#"cluster "us""#).await;
+}
+
+#[tokio::test]
 async fn a_slow_leaf_costs_only_itself() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();

@@ -88,7 +88,7 @@ pub(crate) fn choose_routes(
 }
 
 /// Returns the querier in whose configuration a cluster is an entry; `None` for this one.
-fn find_lister(known: &KnownCluster) -> Option<&String> {
+pub(super) fn find_lister(known: &KnownCluster) -> Option<&String> {
     known.path.iter().rev().find(|hop| **hop != known.uuid)
 }
 
