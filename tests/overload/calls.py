@@ -30,6 +30,8 @@ PROTO_FOLDERS = [TREE / "proto/proto", TREE / "crates/ingest/otlp/proto"]
 SELECTOR = '{id=~".+"}'
 # Data nodes evaluate one side, and send the series of the other.
 QUERY = f"count by (id) ({SELECTOR}) or {SELECTOR}"
+# This route refuses a selector that could drop all series.
+PARAMETERS_BY_ROUTE = {"/api/v1/status/usage/check": {"match[]": '{job="state"}'}}
 RANGE_SECONDS = 900
 WRITTEN_IDS = [f"{number:0200}" for number in range(10_000)]
 # These streams send the present state, and then stay open.
@@ -109,8 +111,9 @@ def list_http_calls(cluster: Cluster, process: str, bodies: list[Body]) -> Itera
     document = json.loads(client.get(f"{cluster.url(process)}/api/v1/openapi.yaml"))
     silence = json.loads(client.get(f"{cluster.url('alertmanager')}/api/v2/silences"))[0]["id"]
     segments = {"{id}": silence, "{*group}": "job/walk", "{*page}": "limits.md", "{file}": "NornRulesFailing.md"}
-    parameters = urllib.parse.urlencode(choose_parameters(cluster))
+    usual = choose_parameters(cluster)
     for route in document["x-routes"]:
+        parameters = urllib.parse.urlencode(usual | PARAMETERS_BY_ROUTE.get(route["path"], {}))
         path = re.sub(r"\{.*?\}", lambda found: segments.get(found[0], "id"), route["path"])
         url = f"{cluster.url(process)}{path}?{parameters}"
         only_reads = "GET" in route["methods"] and route["access"] in READING_ACCESS
