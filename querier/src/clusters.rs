@@ -41,7 +41,7 @@ pub(crate) use self::rule_scope::{RulePart, RuleViews};
 pub(crate) use self::scrapes::find_scraping;
 use crate::local::late;
 use crate::metrics::EntryMetrics;
-use crate::sources::routes::{choose_routes, drop_answered_assumptions};
+use crate::sources::routes::{choose_routes, drop_answered_assumptions, replace_cut_off};
 use crate::sources::same_labels::{apply_since, leave_one};
 use crate::sources::thanos_stores::ThanosStores;
 use crate::sources::watch::{FollowedEntry, WatchedStatus};
@@ -181,6 +181,7 @@ impl ClusterSet {
         leave_one(&mut ways, &statuses, &mirror_of);
         let since: Vec<_> = entries.iter().map(|entry| entry.config.since_ms).collect();
         apply_since(own.as_mut().map(|own| (own, self.thanos.own_since_ms)), &mut ways, &statuses, &since);
+        replace_cut_off(&mut ways, &statuses);
         drop_answered_assumptions(own.as_ref(), &mut ways);
         let remote = |((entry, (_, status)), clusters): ((&Arc<FollowedEntry>, _), _)| {
             RemoteQuerier::new(Arc::clone(entry), status, clusters, Arc::clone(options))

@@ -267,6 +267,8 @@ async fn a_dead_region_does_not_hide_a_cluster_that_another_has_lost() {
     east.restart().await;
     top.wait_for_error(r#"cluster "west""#).await;
     top.wait_for_error(r#"cluster "us""#).await;
+    let response = ask(&top.norn, "sum(load)", &PARTIAL).await;
+    assert!(response["warnings"].to_string().contains(r#"cluster \"us\""#), "{response}");
 }
 
 #[tokio::test]

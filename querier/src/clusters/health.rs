@@ -40,7 +40,6 @@ impl ClusterSet {
         let others =
             remotes.iter().flat_map(|remote| remote.clusters.iter().map(|known| (remote.name(), known)));
         let alike = group_alike(own.iter().map(|own| (own.name.as_str(), own)).chain(others));
-        let cut_off: Vec<_> = remotes.iter().flat_map(|remote| remote.list_cut_off()).collect();
         let mut entries = Vec::new();
         for remote in &remotes {
             let name = remote.name();
@@ -53,8 +52,7 @@ impl ClusterSet {
                     ..EntryProblem::new(name, reason)
                 })
                 .collect();
-            let behind = remote.problems_behind().chain(remote.problems_among(&cut_off));
-            problems.extend(behind.map(|(known, reason)| EntryProblem {
+            problems.extend(remote.problems_behind().map(|(known, reason)| EntryProblem {
                 subject: known.title().to_owned(),
                 reason,
                 is_reported: known.is_reported,

@@ -35,7 +35,6 @@ use super::SourceOptions;
 use super::asked::query_to_wire;
 use super::connections::{FailedRead, LastHeard, SilenceLimit};
 use super::known::KnownCluster;
-use super::routes::find_lister;
 use super::usage::ClusterUsage;
 use super::watch::{EntryHealth, FollowedEntry, WatchedStatus as EntryStatus, client};
 use crate::data_nodes::hedge::HedgePolicy;
@@ -219,32 +218,8 @@ impl RemoteQuerier {
     /// Returns each cluster that the entry's querier cannot read in full, and that has no better route, with the reason. Returns none
     /// while the entry itself is away.
     pub(crate) fn problems_behind(&self) -> impl Iterator<Item = (&KnownCluster, String)> {
-        self.describe_problems(self.clusters.iter())
-    }
-
-    /// Returns the clusters that are cut off because the entry is away. No problem names them: that of the entry stands for all.
-    pub(crate) fn list_cut_off(&self) -> impl Iterator<Item = &KnownCluster> {
-        let is_away = !matches!(self.status.health, EntryHealth::Live);
-        let is_behind = |known: &KnownCluster| !known.path.is_empty() && !known.is_announced_by_member();
-        self.clusters.iter().filter(move |known| is_away && is_behind(known))
-    }
-
-    /// Returns those of the `cut_off` clusters that the entry's querier has in its own list and cannot reach either, with the reason.
-    pub(crate) fn problems_among(&self, cut_off: &[&KnownCluster]) -> Vec<(&KnownCluster, String)> {
-        let is_cut_off = |known: &&KnownCluster| {
-            find_lister(known) == known.path.first()
-                && cut_off.iter().any(|other| known.describes(other))
-                && self.clusters.iter().all(|routed| routed.uuid != known.uuid)
-        };
-        self.describe_problems(self.status.announced().iter().filter(is_cut_off)).collect()
-    }
-
-    fn describe_problems<'a>(
-        &self,
-        clusters: impl Iterator<Item = &'a KnownCluster>,
-    ) -> impl Iterator<Item = (&'a KnownCluster, String)> {
         let is_live = matches!(self.status.health, EntryHealth::Live);
-        let behind = clusters.filter(move |known| is_live && !known.is_announced_by_member());
+        let behind = self.clusters.iter().filter(move |known| is_live && !known.is_announced_by_member());
         behind.filter_map(|known| {
             Some((known, format!("cluster {}: {}", known.quote_title(), known.problem()?)))
         })

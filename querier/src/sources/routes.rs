@@ -3,7 +3,8 @@
 //! 1. [`choose_routes`] gives each cluster to one entry. It assumes a cluster for each entry that has never answered, and for each
 //!    cluster that has the id of another one.
 //! 2. `same_labels` applies `mirror_of` and `since`.
-//! 3. [`drop_answered_assumptions`] drops an assumed cluster that is known by another route.
+//! 3. [`replace_cut_off`] lets a live hub's assumption stand for a cluster that is only known through a hub that is away.
+//! 4. [`drop_answered_assumptions`] drops an assumed cluster that is known by another route.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +44,8 @@ fn refuse_copies(name: &str, own: Option<&KnownCluster>, candidates: &mut [(usiz
 /// Returns the clusters that are read through each entry. `name` is this querier's name in paths, and `own` its cluster.
 /// No route leads through this querier, or through one that the request has `passed`.
 ///
-/// Prefers the route on which a cluster is live, then one without an outage, then the shorter path, then the first entry.
+/// Prefers the route on which a cluster is live, then one whose error [names it](names_absence), then one without an outage, then
+/// the shorter path, then the first entry.
 pub(crate) fn choose_routes(
     name: &str,
     own: Option<&KnownCluster>,
@@ -75,7 +77,9 @@ pub(crate) fn choose_routes(
     }
     refuse_copies(name, own, &mut candidates);
     candidates.sort_by_key(|(entry, known)| {
-        (known.absence().is_some(), known.outage.is_some(), known.path.len(), *entry)
+        let is_absent = known.absence().is_some();
+        let is_unnamed = is_absent && !names_absence(&entries[*entry].1, known);
+        (is_absent, is_unnamed, known.outage.is_some(), known.path.len(), *entry)
     });
     let mut routes = vec![Vec::new(); entries.len()];
     let mut taken: BTreeSet<String> = own.into_iter().map(|own| own.uuid.clone()).collect();
@@ -88,25 +92,63 @@ pub(crate) fn choose_routes(
 }
 
 /// Returns the querier in whose configuration a cluster is an entry; `None` for this one.
-pub(super) fn find_lister(known: &KnownCluster) -> Option<&String> {
+fn find_lister(known: &KnownCluster) -> Option<&String> {
     known.path.iter().rev().find(|hop| **hop != known.uuid)
 }
 
-/// Drops each assumed cluster if another querier lists a cluster with the same labels and time range: both are the same
-/// cluster. Two entries of one querier's list are different clusters, even with equal labels.
+/// Returns whether an entry's error would be about this very cluster: it is the entry's own, or the entry is live and has it in its
+/// own list. The error of a hub that is away stands for all its clusters, and names none.
+fn names_absence(status: &WatchedStatus, known: &KnownCluster) -> bool {
+    known.path.is_empty()
+        || known.is_announced_by_member()
+        || (status.health.absence().is_none() && find_lister(known) == known.path.first())
+}
+
+/// Returns whether an assumed cluster is the same as another: that has its labels and time range, and another querier lists it.
+/// Two entries of one querier's list are different clusters, even with equal labels.
+fn stands_for(assumed: &KnownCluster, other: &KnownCluster) -> bool {
+    assumed.is_assumed()
+        && !assumed.external.is_empty()
+        && other.external == assumed.external
+        && other.times() == assumed.times()
+        && find_lister(other) != find_lister(assumed)
+}
+
+/// Drops each cluster behind an entry that is away, if a live hub assumes the same one, so that errors name it.
+pub(crate) fn replace_cut_off(routes: &mut [Vec<KnownCluster>], entries: &[(&str, WatchedStatus)]) {
+    let (live, away): (Vec<usize>, Vec<usize>) =
+        (0..entries.len()).partition(|entry| entries[*entry].1.health.absence().is_none());
+    for entry in away {
+        let mut route = std::mem::take(&mut routes[entry]);
+        route.retain(|known| {
+            if names_absence(&entries[entry].1, known) {
+                return true;
+            }
+            for &hub in &live {
+                let is_same = |assumed: &&mut KnownCluster| {
+                    stands_for(assumed, known) && names_absence(&entries[hub].1, assumed)
+                };
+                if let Some(assumed) = routes[hub].iter_mut().find(is_same) {
+                    // Queries about its spokes must still miss it.
+                    assumed.own_values = known.own_values.clone();
+                    assumed.own_metrics = known.own_metrics.clone();
+                    return false;
+                }
+            }
+            true
+        });
+        routes[entry] = route;
+    }
+}
+
+/// Drops each assumed cluster that [stands for](stands_for) another.
 pub(crate) fn drop_answered_assumptions(own: Option<&KnownCluster>, routes: &mut [Vec<KnownCluster>]) {
     // One at a time, so that one of several equal assumptions stays.
     for entry in (0..routes.len()).rev() {
         for position in (0..routes[entry].len()).rev() {
             let assumed = &routes[entry][position];
-            let is_same = |other: &KnownCluster| {
-                other.external == assumed.external
-                    && other.times() == assumed.times()
-                    && find_lister(other) != find_lister(assumed)
-            };
             if assumed.is_assumed()
-                && !assumed.external.is_empty()
-                && own.into_iter().chain(routes.iter().flatten()).any(is_same)
+                && own.into_iter().chain(routes.iter().flatten()).any(|other| stands_for(assumed, other))
             {
                 routes[entry].remove(position);
             }
@@ -196,6 +238,37 @@ mod tests {
         let mut routes = [vec![assumed("x/eu", &["x"])]];
         drop_answered_assumptions(Some(&known("own", &[])), &mut routes);
         assert!(routes[0].is_empty(), "a neighbour assumes this very cluster");
+    }
+
+    #[test]
+    fn a_lost_cluster_takes_the_route_whose_error_names_it() {
+        let spokes = BTreeMap::from([("cluster".to_owned(), Some(["edge".to_owned()].into()))]);
+        let cut_off = KnownCluster { own_values: spokes.clone(), ..known("1", &["west", "1"]) };
+        let lost = |path: &[&str]| KnownCluster {
+            presence: Presence::Away { reason: "gone".into() },
+            own_values: spokes.clone(),
+            ..known("1", path)
+        };
+        let assumed = |path: &[&str]| KnownCluster {
+            presence: Presence::Assumed { reason: "gone".into() },
+            ..known("x/eu", path)
+        };
+        let cases: [(KnownCluster, [&[&str]; 2]); 4] = [
+            (lost(&["east", "1"]), [&[], &["1"]]),
+            (assumed(&["east"]), [&[], &["x/eu"]]),
+            // These say nothing about the cluster: `east` only repeats what it has heard.
+            (lost(&["east", "west", "1"]), [&["1"], &[]]),
+            (assumed(&["east", "far"]), [&["1"], &[]]),
+        ];
+        for (announced, expected) in cases {
+            let west = entry(EntryHealth::Away { reason: "gone".into() }, vec![cut_off.clone()]);
+            let entries = [west, live(vec![announced])];
+            let mut routes = choose_routes("me", None, &[], &entries);
+            replace_cut_off(&mut routes, &entries);
+            drop_answered_assumptions(None, &mut routes);
+            assert_eq!(list_ids(&routes), expected);
+            assert_eq!(routes.concat()[0].own_values, spokes);
+        }
     }
 
     #[test]
