@@ -17,7 +17,7 @@ use tower::ServiceExt;
 
 use crate::{MemoryStore, NotifierConfig, NotifierRole, NotifierSetup};
 
-/// It only ends hangs. PagerDuty's largest message takes a debug build three seconds, and ten times as long on a busy machine.
+/// It only ends hangs. PagerDuty's largest message takes a debug build seconds, and far longer on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A notifier, and the server that `URL` stands for in its receivers. `/hang` never answers, `/limit` answers 429 except for the
